@@ -9,10 +9,7 @@ defaults:
     old_primary: ${old.db.address}
     inherited: "${has(group.primary_settings) ? group.primary_settings.inherited : ''}"
     servers: ${all_addresses}
-    # Every manual failover accepts data loss, so that alone gives up no commit that another server can supply.
-    accept_data_loss: >-
-      ${accepted_data_loss && (input.give_up || states == null
-      || states.all(name, name == new.db.name || states[name] == null))}
+    accept_data_loss: ${accepted_data_loss}
 blocks:
   read_servers:
     steps:

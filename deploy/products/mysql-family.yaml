@@ -78,6 +78,9 @@ blocks:
       - automatic.rearm: {}
 cases:
   - when: feature_level >= 10
+    defaults:
+      # Every manual failover accepts data loss, so that alone gives up no commit that another server can supply.
+      mysql.catch_up: { keep_reachable: "${!input.give_up}" }
     let:
       planned_stop: { disposable_tables: "${vars.disposable_tables}" }
     blocks:

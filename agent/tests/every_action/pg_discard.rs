@@ -121,7 +121,7 @@ async fn old_primary_that_has_not_diverged_needs_no_permit() {
 }
 
 #[tokio::test]
-async fn server_without_control_file_is_copied_only_if_its_wal_has_not_diverged() {
+async fn damaged_server_is_copied_only_without_diverged_wal() {
     for is_promoted in [false, true] {
         let pair = PostgresPairFixture::new().await;
         let (agent, a, b) = (pair.agent(), &pair.a, &pair.b);

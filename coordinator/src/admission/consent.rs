@@ -22,9 +22,9 @@ use baton_model::{
 use super::decision::{RunAdmissionEvidence, RunTrigger};
 use crate::state::definitions;
 
-mod skips;
+mod open_runs;
 
-pub use skips::{check_skip, forbids_automatic_skip};
+pub use open_runs::{check_automatic_skip, check_passed_primary, check_skip};
 
 /// The loss that the group file accepts in an automatic failover.
 #[derive(Debug, Clone, Copy)]

@@ -52,6 +52,7 @@ use crate::{
 };
 
 mod closing;
+mod consent;
 mod proposals;
 mod unreachable;
 
@@ -323,6 +324,7 @@ impl AgentTaskDispatcher {
         let leases = std::mem::take(&mut duties.leases);
         self.evaluate_lease_holders(&leases);
         self.hold_until_old_primary_closes(&mut duties.orders);
+        self.refuse_without_consent(&mut duties.orders, now);
         // Send tasks before fence requests. A fence request cancels every task that the host received with an older
         // fencing token. A task that should keep running must therefore first be resent with the new token.
         let UnsentTaskOrders { disconnected, unrecorded, skipped } = self.send_orders(duties.orders);

@@ -13,6 +13,8 @@ const RELATIONS_QUERY: &str = "SELECT
         SELECT 1 FROM pg_depend JOIN pg_class owner ON owner.oid = refobjid
         WHERE classid = 'pg_class'::regclass AND objid = c.oid AND refclassid = classid AND owner.relpersistence = 'u'))
     ORDER BY 1";
+const IS_SEQUENCE_MOVED: &str =
+    "is_called OR last_value <> (SELECT seqstart FROM pg_sequence WHERE seqrelid = own.tableoid)";
 /// Longer than `deadlock_timeout`, after which autovacuum gives way.
 const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '3s'";
 
@@ -44,7 +46,7 @@ pub(super) async fn find_unlogged_data(
             continue;
         }
         let has_data = match row.get(1) {
-            true => query_boolean(session, &format!("SELECT is_called FROM {name}")).await,
+            true => query_boolean(session, &format!("SELECT {IS_SEQUENCE_MOVED} FROM {name} AS own")).await,
             false => has_rows(session, &name, empty).await,
         };
         if has_data.map_err(|error| unreadable_tables_fault(&name, &error.to_string()))? {

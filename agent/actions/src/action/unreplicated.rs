@@ -26,9 +26,9 @@ impl UnreplicatedKind {
 
     fn how_to_keep(self) -> &'static str {
         match self {
-            Self::UnloggedTable => "To keep them, run ALTER TABLE … SET LOGGED",
-            Self::MemoryTable => "To keep them, copy them into an InnoDB table",
-            Self::LogicalSlot => "To keep it, list it in vars.permanent_slots",
+            Self::UnloggedTable => "To keep the tables, run ALTER TABLE … SET LOGGED",
+            Self::MemoryTable => "To keep the rows, copy them into an InnoDB table",
+            Self::LogicalSlot => "To keep the slot, list it in vars.permanent_slots",
         }
     }
 

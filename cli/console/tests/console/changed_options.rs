@@ -86,7 +86,7 @@ async fn start_with_any_changed_option_is_refused() {
 }
 
 #[tokio::test]
-async fn untouched_form_starts_whatever_its_link_omits() {
+async fn untouched_form_starts_with_default_options() {
     let (browser, base) = browser_with_inputs().await;
     for query in ["", "input.tables=a,b&input.verify=false&input.workers=2", "guard=window&because=ok&input.note=a%0Ab"]
     {

@@ -86,7 +86,9 @@ fn overridable_guards(state: &ReplicatedState, run: &Run) -> Vec<String> {
     let has_hosts_to_fence =
         state.groups.get(&run.plan.group).is_some_and(|group| assign::hosts_to_fence(group).next().is_some());
     // Without a fence, the override is the operator's word that an unreachable primary is off.
-    let may_vouch = moves && state.level.has(GatedClusterFeature::AdvanceConsent);
+    let may_vouch = run.plan.transfer_stage().is_some()
+        && !run.phase.is_abort()
+        && state.level.has(GatedClusterFeature::AdvanceConsent);
     if may_vouch || (state.level.has(GatedClusterFeature::LeaseOverridePerHost) && needs_fencing && has_hosts_to_fence)
     {
         guards.push("lease".to_owned());

@@ -60,7 +60,7 @@ fn list_remote_probes(
     assignments: &BTreeMap<HostName, RoleAssignment>,
 ) -> Vec<(HostName, String, HostOperation)> {
     const ADDRESS: &str = "host.address";
-    let any_address = placeholder::word(ADDRESS);
+    let any_address = placeholder::any_word(ADDRESS);
     let mut hosts: BTreeMap<_, Vec<&HostName>> = BTreeMap::new();
     let mut probes: BTreeMap<_, Vec<(_, BTreeSet<String>)>> = BTreeMap::new();
     for (host, assignment) in assignments {

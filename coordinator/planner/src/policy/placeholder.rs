@@ -39,7 +39,7 @@ pub fn has_placeholder(text: &str) -> bool {
 }
 
 /// Returns the placeholder of a value whose form is unknown.
-pub(super) fn word(source: &str) -> String {
+pub(super) fn any_word(source: &str) -> String {
     format!("{START}{source}{END}")
 }
 
@@ -57,7 +57,7 @@ pub(super) fn one_of(source: &str, texts: &BTreeSet<String>) -> String {
         split(text).map(regex).collect()
     };
     match Vec::from_iter(texts).as_slice() {
-        [] => word(source),
+        [] => any_word(source),
         [only] => (*only).clone(),
         _ => with_hole(source, &Vec::from_iter(texts.iter().map(to_regex)).join("|")),
     }
@@ -138,7 +138,7 @@ fn insert_placeholders(value: &Value, possible: &PossibleValues<'_>) -> Result<V
             .map(|rows| rows.into_iter().map(|row| fields.keys().cloned().zip(row).collect()).collect()),
         Value::Null | Value::Bool(_) | Value::Number(_) => Some(vec![value.clone()]),
     };
-    Ok(variants.unwrap_or_else(|| vec![word("too many variants").into()]))
+    Ok(variants.unwrap_or_else(|| vec![any_word("too many variants").into()]))
 }
 
 fn insert_into_text(template: &StringTemplate, possible: &PossibleValues<'_>) -> Vec<Value> {

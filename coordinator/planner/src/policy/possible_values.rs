@@ -27,7 +27,7 @@ impl PossibleValues<'_> {
                 vec![join_texts(expression, &values).into()]
             }
             Some(values) => values,
-            None => vec![placeholder::word(expression.source()).into()],
+            None => vec![placeholder::any_word(expression.source()).into()],
         }
     }
 
@@ -46,7 +46,7 @@ impl PossibleValues<'_> {
                 let holds = if (self.is_unknown)(&condition) { None } else { condition.holds(self.scope).ok() };
                 let whole = then_matches.as_deref().and_then(|regex| regex.strip_prefix('^')?.strip_suffix('$'));
                 let branch = |branch: &Expression| {
-                    self.list_by_form(branch).unwrap_or_else(|| vec![placeholder::word(branch.source()).into()])
+                    self.list_by_form(branch).unwrap_or_else(|| vec![placeholder::any_word(branch.source()).into()])
                 };
 
                 let mut values = match whole {

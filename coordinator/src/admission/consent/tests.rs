@@ -277,20 +277,20 @@ fn vouch(fixture: &mut RunFixture) {
 fn primary_lost_during_run_is_skipped_only_with_fence_and_consent() {
     let is_skipped = |group_keys, runbook_keys| {
         let (fixture, task) = start_stopping(group_keys, runbook_keys, "unreachable: skip");
-        !forbids_automatic_skip(&fixture.state, &task)
+        check_automatic_skip(&fixture.state, &task).is_ok()
     };
     assert!(is_skipped(LEASE, "kind: forced\n"));
     assert!(!is_skipped(LEASE, ""), "a switchover has accepted no loss");
 
     let (mut fixture, task) = start_stopping("", "kind: forced\n", "unreachable: skip");
-    assert!(forbids_automatic_skip(&fixture.state, &task));
+    assert!(check_automatic_skip(&fixture.state, &task).is_err());
     vouch(&mut fixture);
-    assert!(!forbids_automatic_skip(&fixture.state, &task));
+    assert!(check_automatic_skip(&fixture.state, &task).is_ok());
 }
 
 #[test]
 fn operator_skips_unfenced_primary_only_after_vouching() {
-    let (mut fixture, _) = start_stopping("", "", "timeout: 1m");
+    let (mut fixture, _) = start_stopping("stateless: true\n", "", "timeout: 1m");
     let skip = |fixture: &RunFixture, is_reachable: bool| {
         let target = TaskSelector { step: None, host: None };
         check_skip(&fixture.state, &fixture.run, &target, |_| is_reachable).map_err(|fault| fault.code.to_string())
@@ -300,6 +300,9 @@ fn operator_skips_unfenced_primary_only_after_vouching() {
     assert_eq!(skip(&fixture, false), Err(btn::OLD_PRIMARY_UNFENCED.to_string()));
     vouch(&mut fixture);
     assert_eq!(skip(&fixture, false), Ok(()));
+
+    let (with_data, _) = start_stopping(LEASE, "", "timeout: 1m");
+    assert_eq!(skip(&with_data, false), Err(btn::LOSS_NOT_ACCEPTED.to_string()));
 }
 
 #[test]

@@ -64,7 +64,7 @@ impl FencingTracker {
         if order.dispatched && !has_task_stopped(context, order) {
             return None;
         }
-        if context.log.with(|replica| consent::forbids_automatic_skip(&replica.state, &order.task)) {
+        if context.log.with(|replica| consent::check_automatic_skip(&replica.state, &order.task).is_err()) {
             return None;
         }
         self.fencing_delay(context, &order.task, missing)

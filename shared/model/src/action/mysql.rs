@@ -290,8 +290,13 @@ params! {
         /// Succeed without the commits that cannot be fetched, or not within a minute. Default: false.
         #[serde(default)]
         pub accept_data_loss: bool,
+        /// Despite `accept_data_loss`, fail while another reachable server has, or may have, a missing commit.
+        /// Default: false.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub keep_reachable: bool,
     }
-    "mysql.catch_up", Mutating, level: 9, timeout: 3600, [RunsProgram];
+    "mysql.catch_up", Mutating, level: 9, timeout: 3600, [RunsProgram],
+        parameter_levels: &[(10, &["keep_reachable"])];
 }
 
 params! {

@@ -106,6 +106,32 @@ fn failed_hook_holds_up_no_other_step_and_stays_owed() {
     assert!(!alerts(&world).contains("shop-1"), "{}", alerts(&world));
 }
 
+#[test]
+fn failover_halts_if_it_has_passed_a_lost_primary_that_nothing_fences() {
+    let mut world = TestInstallation::start(&HOSTS);
+    let failover = format!(
+        "runbook: failover\nkind: forced\nsteps:\n  - name: Prepare\n    {}  - role.transfer: {{}}\n  - {{ on: new.database, {} }}\n",
+        gate("new.database", "prepare"),
+        record("promoted")
+    );
+    write(&world, "stateless: true\n", &[("failover", &failover)]);
+    world.apply("shop");
+    let run = world.start_run(&["failover", "shop"]);
+    world.wait_for_gate("prepare", 1);
+
+    world.cluster.kill_agent("db1");
+    eventually("the loss of db1", || if alerts(&world).contains("db1") { Ok(()) } else { Err(alerts(&world)) });
+    world.release("prepare");
+    world.wait_for_run(&run, "halts", |view| view["phase"] == "halted");
+    assert!(world.baton(&["show", &run]).stdout.contains(&format!("baton override {run} lease")));
+    assert_eq!(world.lines("promoted"), 0);
+
+    assert_eq!(world.baton(&["override", &run, "lease", "--reason", "db1 is off"]).code, 0);
+    assert_eq!(world.baton(&["retry", &run]).code, 0);
+    world.wait_for_end(&run, "succeeded");
+    assert_eq!(world.lines("promoted"), 1);
+}
+
 /// Lets a failover supersede a switchover that has performed `step` on the application server.
 fn supersede_after(step: &str) -> TestInstallation {
     let world = TestInstallation::start(&HOSTS);

@@ -97,7 +97,10 @@ impl CommitFetcher<'_> {
                     return Ok(describe(&[obstacle]));
                 }
                 had_source = Instant::now();
-            } else if self.params.accept_data_loss && started.elapsed() > LOSSY_FETCH_TIMEOUT {
+            } else if self.params.accept_data_loss
+                && !self.params.keep_reachable
+                && started.elapsed() > LOSSY_FETCH_TIMEOUT
+            {
                 return Ok(describe(&[format!("not fetched within {LOSSY_FETCH_TIMEOUT:?}")]));
             } else {
                 match target.choose_source(&missing, &self.others, &self.old_primary).cloned() {
@@ -200,18 +203,24 @@ impl HostAction for MySqlCatchUpParams {
         let delayed = others.clone().filter(|other| other.is_delayed());
         let delayed = delayed.fold(GtidSet::default(), |all, other| all.union(&other.unapplied()));
         let commits = others.map(|other| before.commits_to_fetch(other, &fetcher.old_primary));
-        let goal = commits.fold(before.unapplied(), |all, own| all.union(&own));
+        let reachable_commits = commits.fold(GtidSet::default(), |all, own| all.union(&own));
+        let goal = reachable_commits.union(&before.unapplied());
         let left_out = delayed.minus(&goal).minus(&before.executed);
 
         let unknown = unread.map(|address| format!("what {address} may have ({})", fetcher.failures.join("; ")));
-        let summary = match fetcher.fetch(&goal).await?.or(unknown) {
+        let missing = fetcher.fetch(&goal).await?.or(unknown);
+        let is_kept = self.keep_reachable
+            && missing.is_some()
+            && (unread.is_some() || !client.read_state().await?.executed.contains(&reachable_commits));
+
+        let summary = match missing {
             None if left_out.is_empty() => "it has every commit that a reachable server has".to_owned(),
             None => format!("continuing without {left_out}, which only a delayed replica has received"),
-            Some(missing) if self.accept_data_loss => format!("continuing without {missing}"),
+            Some(missing) if self.accept_data_loss && !is_kept => format!("continuing without {missing}"),
             Some(missing) => {
                 let message = format!("{} cannot get {missing}", client.host);
-                let remedy = "Correct that, or fail over to a server that has these commits. To lose them, add \
-                              --accept-data-loss and -i give_up=true, or skip this step if the role has moved.";
+                let remedy = "Correct that, or fail over to a server that has these commits. To lose them, fail over \
+                              with --accept-data-loss and -i give_up=true, or skip this step if the role has moved.";
                 return Err(Fault::new(btn::MYSQL_COMMITS_MISSING, message, remedy).into());
             }
         };

@@ -178,7 +178,7 @@ fn refusal_is_recorded_until_the_member_replays_the_primarys_timeline() {
 }
 
 #[test]
-fn primary_on_a_timeline_of_its_own_is_outdated_if_it_forked_too_early() {
+fn primary_that_forked_too_early_is_outdated() {
     for (fork, standby, is_outdated) in [(150, 100, true), (200, 250, true), (250, 250, false)] {
         let mut fixture = current();
         let primary =

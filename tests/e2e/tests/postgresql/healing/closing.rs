@@ -203,6 +203,14 @@ mod long {
     }
 
     #[test]
+    fn reader_that_takes_transaction_ids_stops_no_closed_primary() {
+        with_group(&manual(HealingOptions::default()), |group| {
+            let _reader = ImpatientClient::start(group, "SET synchronous_commit = off; SELECT txid_current()", NEVER)?;
+            check_reopening(group, |_| std::thread::sleep(Duration::from_secs(3)))
+        });
+    }
+
+    #[test]
     fn clearing_standby_names_reopens_primary_without_agent() {
         with_group(&manual(HealingOptions::default()), |group| {
             group.isolate(0)?;

@@ -11,6 +11,9 @@ DECLARE
     had_queries boolean := false;
     activity text;
     previous_activity text;
+    has_new_xid boolean := false;
+    changes text;
+    changes_at_close text;
     is_busy boolean;
     quiet_rounds int := 0;
     rounds bigint := 0;
@@ -40,6 +43,16 @@ BEGIN
         );
         quiet_rounds := CASE WHEN is_busy THEN 0 ELSE quiet_rounds + 1 END;
         IF activity <> previous_activity AND (has_queries OR had_queries) AND quiet_rounds > 2 THEN
+            has_new_xid := true;
+        END IF;
+
+        -- A read-only transaction can take an ID too, as with txid_current() or NOTIFY, but changes no row.
+        IF has_new_xid OR changes_at_close IS NULL AND quiet_rounds = 2 THEN
+            SELECT sum(tup_inserted + tup_updated + tup_deleted) || ' ' || (SELECT count(*) FROM pg_prepared_xacts)
+                INTO changes FROM pg_stat_database;
+            changes_at_close := coalesce(changes_at_close, changes);
+        END IF;
+        IF has_new_xid AND (changes <> changes_at_close OR NOT current_setting('track_counts')::bool) THEN
             PERFORM set_config('application_name', 'baton gate 1', false);
         END IF;
         previous_activity := activity;

@@ -37,7 +37,8 @@ async fn read_slots(server: &str, session: &PgSession) -> Result<(Vec<UnusedRepl
 pub fn logical_warning(server: &str, slot: &str, retained_bytes: i64) -> String {
     format!(
         "the logical replication slot {slot} does not move with the primary role, and retains {} of WAL on {server}; \
-         after a move, recreate it on the new primary and run here: SELECT pg_drop_replication_slot('{slot}')",
+         before a move, list it in vars.permanent_slots or vars.disposable_slots; after one, run here: \
+         SELECT pg_drop_replication_slot('{slot}')",
         ByteSize(u64::try_from(retained_bytes).unwrap_or(0)).format_rounded()
     )
 }

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn server_inherits_only_what_makes_it_stricter() {
+    fn server_inherits_only_stricter_options() {
         let verified = "sslmode=verify-full sslrootcert=/ca";
         for (own, source, expected) in [
             ("", verified, verified),

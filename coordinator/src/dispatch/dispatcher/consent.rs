@@ -1,0 +1,54 @@
+//! Refuses the tasks with which a run would pass its old primary without consent. The run then halts, and shows the
+//! operator the way on. [`crate::admission::consent`] has the rule.
+
+use baton_engine::{command::LogCommand, due::PendingTaskOrder};
+use baton_model::{
+    ids::HostName,
+    outcome::{Fault, TaskOutcome, TaskReport},
+    plan::UnreachableHostPolicy,
+    time::Moment,
+};
+use serde_json::Value;
+
+use super::{AgentTaskDispatcher, CompletedDispatcherProposal};
+use crate::admission::consent;
+
+impl AgentTaskDispatcher {
+    pub(super) fn refuse_without_consent(&mut self, orders: &mut Vec<PendingTaskOrder>, now: Moment) {
+        orders.retain(|order| {
+            let Err(fault) = self.check_consent(order, now) else { return true };
+            if self.term_state.as_mut().is_some_and(|state| state.proposed.insert(order.task.clone())) {
+                let command = LogCommand::ReportTask { task: order.task.clone(), report: refusal(fault, now).into() };
+                let completion = CompletedDispatcherProposal::Task(order.task.clone());
+                self.propose_detached(command, Some((vec![completion], self.done_tx.clone())));
+            }
+            false
+        });
+    }
+
+    /// Fails only for a task that has never been sent.
+    fn check_consent(&self, order: &PendingTaskOrder, now: Moment) -> Result<(), Fault> {
+        let is_skippable = order.unreachable == UnreachableHostPolicy::Skip && !order.dispatched;
+        if is_skippable && self.sessions.is_unreachable(&order.task.host) {
+            self.log.with(|replica| consent::check_automatic_skip(&replica.state, &order.task))?;
+        }
+
+        let was_lost_at = |host: &HostName, at: Moment| {
+            self.sessions.disconnected_for(host).is_some_and(|lost_for| lost_for > now.since(at).to_std())
+        };
+        self.log.with(|replica| consent::check_passed_primary(&replica.state, &order.task.run, was_lost_at))
+    }
+}
+
+fn refusal(fault: Fault, now: Moment) -> TaskReport {
+    TaskReport {
+        outcome: TaskOutcome::Refused,
+        summary: "the task was not sent".to_owned(),
+        fault: Some(fault),
+        output: Default::default(),
+        data: Value::Null,
+        attachments: Vec::new(),
+        started: now,
+        ended: now,
+    }
+}
