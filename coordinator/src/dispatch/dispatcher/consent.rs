@@ -26,7 +26,7 @@ impl AgentTaskDispatcher {
         });
     }
 
-    /// Fails only for a task that has never been sent.
+    /// Fails only for a task that this leader has never sent.
     fn check_consent(&self, order: &PendingTaskOrder, now: Moment) -> Result<(), Fault> {
         let is_skippable = order.unreachable == UnreachableHostPolicy::Skip && !order.dispatched;
         if is_skippable && self.sessions.is_unreachable(&order.task.host) {

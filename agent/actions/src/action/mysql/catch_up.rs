@@ -73,7 +73,9 @@ impl CommitFetcher<'_> {
         match client.fence_in_time().await {
             Ok(_) => *old = client.read_state().await?,
             // Its commits wait for a replica or hang, but they may complete later.
-            Err(fault) if self.params.accept_data_loss => client.context.output().line(&fault.message),
+            Err(fault) if self.params.accept_data_loss && !self.params.keep_reachable => {
+                client.context.output().line(&fault.message)
+            }
             Err(fault) => return Err(Fault::new(btn::MYSQL_NOT_FENCED, fault.message, "Kill it, and retry the step.")),
         }
         Ok(())
