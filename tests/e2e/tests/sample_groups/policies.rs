@@ -293,7 +293,7 @@ fn mariadb_policy_refuses_option_line_that_the_client_would_split() {
     let policy = Policy::parse(Path::new("policy.toml"), &text).expect("a valid policy");
     let needs = checks.pop_first().expect("a host").1.requirements;
     let dump = needs.iter().find_map(|need| match need {
-        PolicyRequirement::Command(line) if line.stdin.as_ref()?.contains("ignore-table") => Some(line),
+        PolicyRequirement::Command(line) if line.stdin.as_ref()?.starts_with("[mysqldump]") => Some(line),
         _ => None,
     });
     let allows = |options: String| {
