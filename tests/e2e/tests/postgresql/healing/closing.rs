@@ -97,7 +97,10 @@ fn start_clients(group: &HealingGroup) -> Result<Vec<ImpatientClient>> {
 }
 
 fn check_read_only(group: &HealingGroup) -> Result<()> {
-    ensure!(group.query(0, "current_setting('transaction_read_only')")? == "on", "it is open");
+    let setting = group.query(0, "current_setting('transaction_read_only')");
+    // The keeper usually ends the session before it can answer.
+    let is_ended = |error: &anyhow::Error| format!("{error:#}").contains("administrator command");
+    ensure!(setting.as_ref().map_or_else(is_ended, |value| value == "on"), "it is open: {setting:?}");
     Ok(())
 }
 

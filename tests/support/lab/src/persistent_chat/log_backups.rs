@@ -129,7 +129,13 @@ impl<Cluster> PersistentChatLab<Cluster> {
             ),
         )
         .await?;
-        self.run_in_master(site, &format!("RESTORE LOG mgc_saved FROM DISK = N'{tail}' WITH RECOVERY")).await?;
+        match self.run_in_master(site, &format!("RESTORE LOG mgc_saved FROM DISK = N'{tail}' WITH RECOVERY")).await {
+            // The log of a fenced database has not grown since the full backup.
+            Err(error) if format!("{error:#}").contains("code: 4326") => {
+                self.run_in_master(site, "RESTORE DATABASE mgc_saved WITH RECOVERY").await?;
+            }
+            restored => restored?,
+        }
         writer::hardened(self.control(), &site.instance(), "mgc_saved")
     }
 

@@ -82,8 +82,11 @@ fn verify_replication(group: &HealingGroup) -> Result<PathBuf> {
 }
 
 fn wait_until_verifying(group: &HealingGroup, host: usize) -> Result<()> {
-    let verifies = "SELECT conninfo LIKE '%sslmode=verify-full%' FROM pg_stat_wal_receiver WHERE status = 'streaming'";
-    wait_for_value(group, host, verifies, "true")
+    poll_until(RECOVERY_TIMEOUT, "a standby that verifies its upstream", || {
+        let conninfo = group.query(host, "SELECT conninfo FROM pg_stat_wal_receiver WHERE status = 'streaming'")?;
+        ensure!(conninfo.contains("verify-full"), "{host} connects with {conninfo}");
+        Ok(())
+    })
 }
 
 #[test]
@@ -138,7 +141,7 @@ fn subscription_gets_every_row_despite_a_failover() {
         publish(group, "CREATE TABLE payments (id int PRIMARY KEY); CREATE PUBLICATION feed FOR TABLE payments")?;
         group.sql(0, "CREATE TABLE payments (id int PRIMARY KEY)")?;
         let source = format!("CONNECTION 'host={}' PUBLICATION feed", publisher.home.display());
-        group.sql(0, &format!("CREATE SUBSCRIPTION \"Feed\" {source} WITH (copy_data = false)"))?;
+        group.sql(0, &format!("CREATE SUBSCRIPTION \"Feed\" {source} WITH (copy_data = false, slot_name = feed)"))?;
         wait_for_value(group, 1, "SELECT subsynccommit FROM pg_subscription", "on")?;
         publish(group, "INSERT INTO payments VALUES (1)")?;
         wait_for_value(group, 1, "SELECT count(*) FROM payments", "1")?;
