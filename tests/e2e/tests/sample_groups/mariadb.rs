@@ -132,7 +132,7 @@ fn failed_switchover_rolls_back(db: &MariaDbPair) {
     assert!(db.insert_order(primary, "after the rollback"));
 }
 
-fn failover_waits_for_replica_to_apply_its_relay_log(db: &mut MariaDbPair) {
+fn failover_applies_relay_log_once_no_lock_blocks_it(db: &mut MariaDbPair) {
     let (old, new) = roles(db);
     db.apply(&[("max_lag: 3s", "max_lag: 1h")]);
     let session = db.lock(new, "LOCK TABLES shop.orders READ");
@@ -144,14 +144,10 @@ fn failover_waits_for_replica_to_apply_its_relay_log(db: &mut MariaDbPair) {
     });
     db.group.wait_for_assessment(new, "ready", "");
     db.servers[old].kill();
-    let run = db.group.world.start_run(&["failover", "shopdb", "--accept-data-loss=shopdb"]);
-    db.group.world.wait_for_run(&run, "waits for the relay log", |view| {
-        let mut steps = view["steps"].as_array().into_iter().flatten();
-        steps.any(|step| step["name"] == "Apply the relay log, and fetch missing commits" && step["state"] == "running")
-    });
+    db.group.failover_accepting_loss().assert_refused("BTN-0106", &["holds the lock"]);
     assert_eq!(db.group.primary(), old);
     db.unlock(new, session);
-    db.group.world.wait_for_end(&run, "succeeded");
+    assert_exit(&db.group.failover_accepting_loss(), 0);
     assert_eq!(db.count(new, "queued"), "20");
 }
 
@@ -215,7 +211,7 @@ mod long {
         let mut db = MariaDbPair::start();
         rejoin_copies_table_that_innodb_strict_mode_would_reject(&db);
         failed_switchover_rolls_back(&db);
-        failover_waits_for_replica_to_apply_its_relay_log(&mut db);
+        failover_applies_relay_log_once_no_lock_blocks_it(&mut db);
         start_runbook_makes_restarted_primary_writable(&mut db);
     }
 

@@ -115,6 +115,8 @@ mod long {
             let event =
                 "CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO shop.orders (note) VALUES ('tick')";
             hosts.sql(0, &format!("SET GLOBAL event_scheduler = ON; {event}"))?;
+            // The plan includes the sampled events, and must not change before its start.
+            hosts.wait_for_new_sample(0)?;
             hosts.fail_over("", 0)?;
             ensure!(hosts.sql(0, "SELECT status FROM information_schema.events")? == "SLAVESIDE_DISABLED");
             hosts.rejoin(0)?;
