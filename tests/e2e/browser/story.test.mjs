@@ -75,7 +75,7 @@ test("the started run matches the displayed plan, using only the keyboard", asyn
   await press("Plan forced failover…");
   await page.getByText("Point of no return").waitFor();
   // Change the group while the plan is displayed.
-  world.apply("orders", "orders of both shops", "runbooks: { failover: failover.yaml }\n");
+  world.apply("orders", "orders of both shops", "stateless: true\nrunbooks: { failover: failover.yaml }\n");
   await page.getByLabel(WHY).last().fill("the west has no power");
   await press("Start failover");
   await page.getByText("BTN-0102").first().waitFor();
@@ -235,7 +235,7 @@ test("two simultaneous retries from the page retry the run only once", async () 
 
 test("a halted run is repaired from its timeline by keyboard while the leader is killed", async () => {
   rmSync(join(world.files, "mended"));
-  world.apply("tickets", "ticket sales", "runbooks: { failover: failover.yaml }\n");
+  world.apply("tickets", "ticket sales", "stateless: true\nrunbooks: { failover: failover.yaml }\n");
   await page.goto(`${base}/group/tickets/plan/failover`);
   await press("Start failover");
   await state("Halted");

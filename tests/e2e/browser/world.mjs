@@ -218,7 +218,7 @@ steps:
   - { name: Tune the server, on: proxy, exec.run: { argv: [/bin/sh, -c, "true"], repeatable: true } }
 `);
     this.write("move.yaml", "runbook: switchover\ndescription: Move the calls to the other site\nsteps:\n  - role.transfer: {}\n");
-    this.apply("orders", "shop orders", "runbooks: { failover: failover.yaml }\n");
+    this.apply("orders", "shop orders", "stateless: true\nrunbooks: { failover: failover.yaml }\n");
     const sql = `{ kind: sqlserver, host: 127.0.0.1, port: ${this.silent.address().port}, database: master, user: baton }`;
     this.lossy = `connections: { sql: ${sql} }\nrunbooks: { failover: loss.yaml }\n`;
     this.apply("billing", "invoices, SQL Server", this.lossy);

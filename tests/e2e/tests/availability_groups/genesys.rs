@@ -70,8 +70,8 @@ pub fn assert_serving(lab: &GenesysInstallation, site: GenesysSite) {
 }
 
 /// Starts a switchback, and aborts it when the step whose name starts with `name` is running.
-fn abort_switchback_at(lab: &GenesysInstallation, name: &str) {
-    let run = operator(lab).start(&SWITCHBACK);
+fn abort_switchback_at(lab: &GenesysInstallation, options: &[&str], name: &str) {
+    let run = operator(lab).start(&[&SWITCHBACK[..], options].concat());
     let running =
         |step: &Value| step["state"] == "running" && step["name"].as_str().is_some_and(|own| own.starts_with(name));
     let view = operator(lab).follow_until(&run, running);
@@ -256,9 +256,10 @@ mod long {
             operator.wait_for_alert("standby/site2");
             operator.assert_refused(&["failover", NAME], "BTN-0");
             match fault {
-                ReplicaFault::SendStalled => abort_switchback_at(&lab, "Wait until node2 is Synchronized"),
-                ReplicaFault::Disconnected => abort_switchback_at(&lab, "Wait until node1 is Synchronized"),
-                ReplicaFault::Frozen => abort_switchback_at(&lab, "Check that node2 is Secondary"),
+                ReplicaFault::SendStalled => abort_switchback_at(&lab, &[], "Wait until node2 is Synchronized"),
+                ReplicaFault::Disconnected => abort_switchback_at(&lab, &[], "Wait until node1 is Synchronized"),
+                // No sample shows that a frozen instance has no writes of its own.
+                ReplicaFault::Frozen => abort_switchback_at(&lab, &[ACCEPT_DATA_LOSS], "Check that node2 is Secondary"),
                 ReplicaFault::Suspect | ReplicaFault::NotJoined => {
                     operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
                 }
@@ -298,7 +299,7 @@ mod long {
         let lab = install(directory.path()).await;
         lab.genesys.instances.control().set_load("logs1", 5).expect("a load");
         node2(&lab, "logs1").inject(ReplicaFault::SendStalled);
-        abort_switchback_at(&lab, "Wait until node2 is Synchronized");
+        abort_switchback_at(&lab, &[], "Wait until node2 is Synchronized");
         node2(&lab, "logs1").repair(ReplicaFault::SendStalled).await;
         operator(&lab).run_to(&SWITCHBACK, "succeeded");
         assert_serving(&lab, GenesysSite::Two);

@@ -30,6 +30,16 @@ pub fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
+/// The upgrade step of 0.6.0 for the first release's Data Mover group. It holds data, and has no sample that could
+/// measure a `max_data_loss`.
+pub fn set_data_mover_to_observe(root: &Path) {
+    let file = root.join("deploy/runbooks/teradata-data-mover/group.yaml");
+    if file.exists() {
+        let text = fs::read_to_string(&file).expect("a group file");
+        fs::write(&file, text.replace("\n  mode: on\n", "\n  mode: observe\n")).expect("written");
+    }
+}
+
 fn validate_groups_and_runbooks(release: &RecordedRelease) {
     let programs = BatonBinaries::locate().expect("the programs are built");
     let root = release.unpacked();
@@ -39,6 +49,7 @@ fn validate_groups_and_runbooks(release: &RecordedRelease) {
         let text = std::fs::read_to_string(&kiln).expect("a group file");
         std::fs::write(&kiln, text + "stateless: true\n").expect("written");
     }
+    set_data_mover_to_observe(root.path());
 
     let mut files = [
         files_with_suffix(&root.path().join("deploy"), ".yaml"),

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::{
     automation,
     comparison::ResponseComparisonMode,
-    emergency,
+    emergency, files,
     installation::{HOSTS, RecordedInstallation},
     operations, postgresql_1, products, recovery, unattended,
 };
@@ -353,6 +353,8 @@ fn check_shipped_runbooks_plan(
     shipped: &[Vec<String>],
     observe: ResponseComparisonCallback<'_>,
 ) {
+    files::set_data_mover_to_observe(installation.root());
+
     let mut groups: Vec<String> = Vec::new();
     for product in fs::read_dir(installation.root().join("deploy/runbooks")).expect("the release's files").flatten() {
         let files = fs::read_dir(product.path()).expect("a product's files").flatten().map(|file| file.path());

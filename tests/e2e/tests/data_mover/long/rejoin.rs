@@ -415,7 +415,7 @@ async fn force_serves_from_side_that_switchover_detached() {
     lab.check_replicates_from(0).await.expect("replication works");
     drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
     lab.lose(1, Loss::Server).await.expect("killed");
-    assert_fails(&lab, &FORCE[..3], "Add --accept-data-loss=dm");
+    assert_fails(&lab, &FORCE[..3], "pass --accept-data-loss=dm");
     drive(&mut lab.installation, &FORCE, async |_, _| {}).await;
     lab.client.wait_for_accepted_jobs("dm1", 5, TIMEOUT).await.expect("dm1 serves");
 

@@ -27,6 +27,7 @@ const HOOKS: &str = "hooks:
   before_stop: [{ name: Drain, on: old.database, wait.pause: { lasts: 10ms } }]
   after_promote: [{ name: Announce, on: new.database, wait.pause: { lasts: 10ms } }]";
 const APPLICATION: &str = "group: web
+stateless: true
 depends_on: [DATABASE]
 primary: e
 members: { e: { site: east, hosts: { app: pg1 } }, w: { site: west, hosts: { app: pg2 } } }
@@ -121,9 +122,9 @@ impl Scenario {
         })?;
         let survivor = if self.servers > 2 { MEMBERS[2] } else { MEMBERS[OLD] };
         Ok(match (status["primary"] == MEMBERS[lost], lost) {
-            (true, OLD) if self.is_site_move => {
-                Some(format!("failover --from east --to west --member {NAME}=a2 --yes --detach"))
-            }
+            (true, OLD) if self.is_site_move => Some(format!(
+                "failover --from east --to west --member {NAME}=a2 --override web:lease=off --yes --detach"
+            )),
             (true, OLD) => Some(format!("failover {NAME} --to a2 --yes --detach")),
             (true, _) if self.mode == Mode::Classic => {
                 Some(format!("run {NAME} force --to {survivor} --accept-data-loss={NAME} --yes --detach"))
