@@ -276,7 +276,7 @@ mod long {
         manual_site_move_needs_one_command_after_transfer: MANUAL_SITE_MOVE, Position::AfterTransfer;
         classic_switchover_needs_one_command_before_transfer: CLASSIC, Position::Transfer;
         classic_switchover_needs_one_command_after_transfer: CLASSIC, Position::AfterTransfer;
-        classic_switchover_needs_one_command_before_last_step: CLASSIC, Position::Step(9);
+        classic_switchover_needs_one_command_before_last_step: CLASSIC, Position::Step(11);
     }
 
     fn interrupt_from(scenario: Scenario, mut index: usize) {
@@ -302,7 +302,7 @@ mod long {
 
     #[test]
     fn classic_pair_returns_to_stopped_primary_after_loss_of_target() {
-        Scenario { mode: Mode::Classic, servers: 2, is_site_move: false }.interrupt_at(Position::Step(4), TARGET);
+        Scenario { mode: Mode::Classic, servers: 2, is_site_move: false }.interrupt_at(Position::Step(6), TARGET);
     }
 
     #[test]
