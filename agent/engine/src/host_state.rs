@@ -136,6 +136,8 @@ pub enum ComponentStopReason {
     AgentShutdown,
     /// Neither a coordinator nor the synchronous standbys confirm the role.
     Unconfirmed,
+    /// A client wrote while the primary was closed for lack of a confirmation.
+    GateBypassed,
 }
 
 /// The required state of the watchdog.
@@ -469,9 +471,10 @@ impl HostState {
     /// Whether the next primary waits until the component has stopped here.
     fn is_awaited(&self, group: &GroupName, lease: Lease, reason: ComponentStopReason, now_ms: u64) -> bool {
         match reason {
-            ComponentStopReason::Standby | ComponentStopReason::LeaseExpired | ComponentStopReason::Unconfirmed => {
-                false
-            }
+            ComponentStopReason::Standby
+            | ComponentStopReason::LeaseExpired
+            | ComponentStopReason::Unconfirmed
+            | ComponentStopReason::GateBypassed => false,
             // This host is handing over the primary role. The Raft leader waits for it to report the stop, as long as
             // the two remain in contact.
             ComponentStopReason::Yielding => self.freshness.has_recent_contact(lease.lasts, now_ms),
@@ -575,6 +578,7 @@ impl HostState {
         let reason = match assignment.part {
             HostRole::Standby => ComponentStopReason::Standby,
             HostRole::Yielding => ComponentStopReason::Yielding,
+            HostRole::Primary if self.is_gate_bypassed(&assignment.group) => ComponentStopReason::GateBypassed,
             HostRole::Primary if self.is_withdrawing(&assignment.group) => ComponentStopReason::Unconfirmed,
             HostRole::Primary if !self.enforces_lease(assignment) => return None,
             HostRole::Primary if self.shutdown_started_ms.is_some() => ComponentStopReason::AgentShutdown,

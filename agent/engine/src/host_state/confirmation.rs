@@ -218,11 +218,13 @@ impl HostState {
         !is_flushed
     }
 
+    pub(super) fn is_gate_bypassed(&self, group: &GroupName) -> bool {
+        self.role_confirmations.get(group).is_some_and(|own| own.gate.bypassed_ms > own.gate_confirmed_ms())
+    }
+
     pub(super) fn is_withdrawing(&self, group: &GroupName) -> bool {
-        self.role_confirmations.get(group).is_some_and(|own| {
-            let is_bypassed = own.gate.bypassed_ms > own.gate_confirmed_ms();
-            is_bypassed || own.blocked.is_some_and(|blocked| blocked.waited_ms >= BLOCKED_COMMIT_MAX.0)
-        })
+        let blocked = self.role_confirmations.get(group).and_then(|own| own.blocked);
+        self.is_gate_bypassed(group) || blocked.is_some_and(|blocked| blocked.waited_ms >= BLOCKED_COMMIT_MAX.0)
     }
 
     /// A failed server can show no blocked commit, but may have been replaced. It is left to recover, and only its

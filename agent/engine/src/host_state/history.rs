@@ -111,7 +111,8 @@ impl HostState {
         let keeps_role = match stopping.reason {
             ComponentStopReason::LeaseExpired
             | ComponentStopReason::AgentShutdown
-            | ComponentStopReason::Unconfirmed => true,
+            | ComponentStopReason::Unconfirmed
+            | ComponentStopReason::GateBypassed => true,
             ComponentStopReason::Standby | ComponentStopReason::Yielding => false,
         };
         if keeps_role {

@@ -94,6 +94,7 @@ impl ComponentStopReason {
             ComponentStopReason::Yielding => format!("this host is giving up the primary role of {group}"),
             ComponentStopReason::LeaseExpired => format!("this host does not hold the lease for {group}"),
             ComponentStopReason::Unconfirmed => format!("nothing confirms that this host is primary of {group}"),
+            ComponentStopReason::GateBypassed => format!("a client wrote while the primary of {group} was closed"),
             ComponentStopReason::AgentShutdown => "the agent is shutting down".to_owned(),
         }
     }

@@ -420,7 +420,8 @@ impl ComponentSupervisor {
             ComponentStopReason::Standby
             | ComponentStopReason::Yielding
             | ComponentStopReason::AgentShutdown
-            | ComponentStopReason::Unconfirmed => self.watched.timeout.to_std(),
+            | ComponentStopReason::Unconfirmed
+            | ComponentStopReason::GateBypassed => self.watched.timeout.to_std(),
         };
         let reason = match self.observe(host_action, timeout).await {
             Ok(DryRunObservation::InPlace { note }) => return Ok(ComponentRunningState::Stopped(note)),

@@ -81,6 +81,7 @@ impl ComponentStopRecorder {
             ComponentStopReason::Unconfirmed => {
                 "neither a coordinator nor the synchronous standbys confirmed the role".to_owned()
             }
+            ComponentStopReason::GateBypassed => "a client wrote while the primary was closed".to_owned(),
             ComponentStopReason::LeaseExpired => format!("the lease of {group} expired in epoch {}", stopping.epoch),
         };
         tracing::warn!(%group, %component, reason, "stopping component");

@@ -97,7 +97,7 @@ fn write_past_closed_gate_stops_primary_until_confirmed() {
     assert_eq!(stop_reason(&state, 1_500), None);
 
     state.record_gate_bypass(&key().0, 1_600);
-    assert_eq!(stop_reason(&state, 1_600), Some(ComponentStopReason::Unconfirmed));
+    assert_eq!(stop_reason(&state, 1_600), Some(ComponentStopReason::GateBypassed));
 
     state.record_epoch_answer(&key().0, "c1", 1, 1_700);
     assert_eq!(stop_reason(&state, 1_700), None);
