@@ -231,3 +231,40 @@ impl HostAction for MySqlCatchUpParams {
 
     self_verifying!();
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::action::test_support::ActionTestFixture;
+
+    #[tokio::test]
+    async fn failed_fence_is_tolerated_only_when_commits_are_given_up() {
+        let fixture = ActionTestFixture::new();
+        let context = fixture.context("1", Duration::from_secs(30));
+        let failing_client = fixture.script("mariadb", "exit 1");
+
+        for (accept_data_loss, keep_reachable, fails) in
+            [(false, false, true), (true, true, true), (true, false, false)]
+        {
+            let params = json!({
+                "server": { "flavor": "mariadb", "client": failing_client, "host": "new", "user": "baton", "password": "secret" },
+                "old_primary": "old", "servers": ["old", "new"],
+                "accept_data_loss": accept_data_loss, "keep_reachable": keep_reachable,
+            });
+            let params: MySqlCatchUpParams = serde_json::from_value(params).expect("parameters");
+            let mut fetcher = CommitFetcher {
+                params: &params,
+                client: Client::new(&params.server, &context),
+                old_primary: OldPrimary::default(),
+                others: vec![MySqlState { address: "old".to_owned(), is_writable: true, ..MySqlState::default() }],
+                attempt: None,
+                failures: Vec::new(),
+            };
+
+            let fault = fetcher.fence_old_primary().await.err();
+            assert_eq!(fault.map(|fault| fault.code), fails.then(|| btn::MYSQL_NOT_FENCED.to_string()), "{params:?}");
+        }
+    }
+}
