@@ -20,7 +20,7 @@ concurrency:
 env:
   CARGO_INCREMENTAL: "0"
   # The rust-version of Cargo.toml.
-  RUSTUP_TOOLCHAIN: "1.95.0"
+  RUSTUP_TOOLCHAIN: "1.100.1"
 
 jobs:
   debian:
@@ -28,7 +28,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests boot systemd in their own namespaces, leave orphaned processes to init, and write to /dev/shm.
       options: --privileged --init --tmpfs /dev/shm:exec,size=6g
     steps:

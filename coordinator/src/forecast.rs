@@ -140,8 +140,7 @@ impl Loss<'_> {
             Ok(outcome) => outcome,
             // That needs no explanation in a group that is not meant to fail over automatically.
             Err(reason) => self.manual(
-                Some(reason)
-                    .filter(|_| matches!(self.input.definition.automatic, Some(AutomaticFailoverSetting::Policy(_)))),
+                matches!(self.input.definition.automatic, Some(AutomaticFailoverSetting::Policy(_))).then_some(reason),
             ),
         };
         let mut outcome = self.quorum.apply_to(self.with_unprotected_commits(outcome));

@@ -22,7 +22,7 @@ use baton_platform::{
     clock::{Clock as _, SystemClock},
     random::RandomSource,
 };
-use maud::{Markup, html};
+use maud::html;
 use tokio::net::TcpListener;
 
 use crate::{
@@ -231,7 +231,7 @@ impl WebConsole {
     }
 
     /// Renders an error together with the actions that the operator can take.
-    fn render_error(&self, fault: &Fault, actions: Markup, live: Option<&str>) -> Response {
+    fn render_error(&self, fault: &Fault, actions: maud::Html, live: Option<&str>) -> Response {
         let markup = html! { (page::render_fault(fault, &self.render_context)) (actions) };
         let content = PageBody::new(Tab::Overview, &fault.code, local_time(), vec![("error", markup)]);
         (http_status(fault), Html(page::render_document(&content, live, &self.render_context))).into_response()

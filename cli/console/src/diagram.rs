@@ -1,6 +1,6 @@
 //! The SVG diagrams. Each is laid out by a pure function of the views, and then drawn. Nothing measures text.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     format,
@@ -20,11 +20,11 @@ fn fit(text: &str, width: i32) -> String {
     format::truncate(text, (width / CHARACTER_WIDTH).max(1) as usize)
 }
 
-fn text(class: &str, x: i32, y: i32, content: &str) -> Markup {
+fn text(class: &str, x: i32, y: i32, content: &str) -> Html {
     html! { text class=(class) x=(x) y=(y) { (content) } }
 }
 
-fn icon(icon: Icon, tone: Tone, x: i32, y: i32, size: i32) -> Markup {
+fn icon(icon: Icon, tone: Tone, x: i32, y: i32, size: i32) -> Html {
     html! { use href=(icon.href()) class=(tone) x=(x) y=(y) width=(size) height=(size) {} }
 }
 
@@ -33,12 +33,12 @@ fn percent(value: f64) -> String {
 }
 
 /// The mark of a role transfer.
-fn diamond(x: f64, y: i32) -> Markup {
+fn diamond(x: f64, y: i32) -> Html {
     html! { svg x=(percent(x)) y=(y) style="overflow:visible" { path.diamond d="M0-10 10 0 0 10-10 0z" {} } }
 }
 
 /// The legend of the charts that have a time axis.
-pub fn time_legend() -> Markup {
+pub fn time_legend() -> Html {
     let bars = [("precheck", "Precheck"), ("", "Task"), ("wait", "Waiting"), ("down", "Downtime")];
     html! {
         ul class="end legend legend-inline" {

@@ -12,7 +12,7 @@ use baton_model::{
 };
 use baton_platform::identity::OperatorRole;
 use jiff::tz::TimeZone;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::{
     format,
@@ -40,7 +40,7 @@ pub mod wall;
 pub mod report;
 
 /// The SVG symbols that [`Icon`] refers to, included once per page.
-const ICONS_SVG: PreEscaped<&str> = PreEscaped(include_str!("../asset/icons.svg"));
+const ICONS_SVG: Html = Html::from_already_escaped_const(include_str!("../asset/icons.svg"));
 const TABS: [(Tab, &str, &str); 5] = [
     (Tab::Overview, "", "Overview"),
     (Tab::Runs, "runs", "Runs"),
@@ -77,7 +77,7 @@ impl PageRenderContext {
         format!("{}/{path}", self.base)
     }
 
-    fn group_link(&self, group: &GroupName) -> Markup {
+    fn group_link(&self, group: &GroupName) -> Html {
         html! { a.name href=(self.url(format_args!("group/{group}"))) { (group) } }
     }
 
@@ -85,7 +85,7 @@ impl PageRenderContext {
         self.url(format_args!("run/{run}"))
     }
 
-    fn host_link(&self, host: &HostName) -> Markup {
+    fn host_link(&self, host: &HostName) -> Html {
         html! { a href=(self.url(format_args!("hosts?text={host}"))) { (host) } }
     }
 
@@ -101,7 +101,7 @@ impl PageRenderContext {
     }
 
     /// Renders a timestamp in the user's time zone, with UTC in the tooltip.
-    pub fn timestamp(&self, moment: Moment, now: Moment) -> Markup {
+    pub fn timestamp(&self, moment: Moment, now: Moment) -> Html {
         let is_today = now.since(moment).max(moment.since(now)) < TODAY;
         let text = if is_today {
             display::format_time(moment, &self.zone)
@@ -112,7 +112,7 @@ impl PageRenderContext {
     }
 
     /// Renders an error code as a link to its help page.
-    pub fn error_code_link(&self, code: &str) -> Markup {
+    pub fn error_code_link(&self, code: &str) -> Html {
         let number = code.strip_prefix("BTN-").filter(|number| number.bytes().all(|digit| digit.is_ascii_digit()));
         html! {
             @if number.is_some() { a.muted.nowrap href=(self.url(format_args!("help/{code}"))) { (code) } }
@@ -121,14 +121,14 @@ impl PageRenderContext {
     }
 
     /// Renders the time elapsed since `moment`.
-    pub fn since(&self, moment: Moment, now: Moment) -> Markup {
+    pub fn since(&self, moment: Moment, now: Moment) -> Html {
         html! {
             span data-since=(moment.0) { @if !self.client_side_timers { (format::whole_seconds(now.since(moment))) } }
         }
     }
 
     /// Renders the time remaining until `moment`.
-    pub fn until(&self, moment: Moment, now: Moment) -> Markup {
+    pub fn until(&self, moment: Moment, now: Moment) -> Html {
         html! {
             span data-until=(moment.0) { @if !self.client_side_timers { (format::whole_seconds(moment.since(now))) } }
         }
@@ -147,7 +147,7 @@ pub enum Tab {
 /// A fragment of a page. A live update sends it as a whole when its content changes.
 pub struct PageFragment {
     pub id: &'static str,
-    pub markup: Markup,
+    pub markup: Html,
 }
 
 /// The content of a page, without the header.
@@ -162,7 +162,7 @@ pub struct PageBody {
 }
 
 impl PageBody {
-    pub fn new(tab: Tab, title: impl Into<String>, now: Moment, parts: Vec<(&'static str, Markup)>) -> Self {
+    pub fn new(tab: Tab, title: impl Into<String>, now: Moment, parts: Vec<(&'static str, Html)>) -> Self {
         let parts = parts.into_iter().map(|(id, markup)| PageFragment { id, markup }).collect();
         Self { title: title.into(), tab, now, has_form: false, parts }
     }
@@ -205,7 +205,7 @@ pub fn render_document(page_body: &PageBody, live: Option<&str>, context: &PageR
     })
 }
 
-fn render_header(body: &PageBody, context: &PageRenderContext) -> Markup {
+fn render_header(body: &PageBody, context: &PageRenderContext) -> Html {
     html! {
         header.top {
             div {
@@ -225,7 +225,7 @@ fn render_header(body: &PageBody, context: &PageRenderContext) -> Markup {
 }
 
 /// The browser script shows either that the page is live, or since when it is not.
-fn render_connection(now: Moment, context: &PageRenderContext) -> Markup {
+fn render_connection(now: Moment, context: &PageRenderContext) -> Html {
     html! {
         span.live { (Status::new(Tone::Ok, Icon::Live, "Live")) }
         time #clock { (display::format_time(now, &context.zone)) }
@@ -234,7 +234,7 @@ fn render_connection(now: Moment, context: &PageRenderContext) -> Markup {
 }
 
 /// Renders an error and its remedy as a separate panel.
-pub fn render_fault(fault: &Fault, context: &PageRenderContext) -> Markup {
+pub fn render_fault(fault: &Fault, context: &PageRenderContext) -> Html {
     html! {
         section.card.danger role="alert" data-gone {
             header { (Icon::Critical) h2 { (widgets::fault_title(fault)) } }
@@ -244,8 +244,8 @@ pub fn render_fault(fault: &Fault, context: &PageRenderContext) -> Markup {
 }
 
 /// Converts markup to the response text, escaping hidden characters.
-pub fn render_html(markup: Markup) -> String {
-    escape_hidden(markup.0.as_str())
+pub fn render_html(markup: Html) -> String {
+    escape_hidden(&markup.into_string())
 }
 
 /// Replaces each hidden character with its code point.

@@ -4,7 +4,7 @@ use baton_model::{
     alert::AlertSeverity,
     view::{RunPhaseView, RunSummary, SiteMovePhase, StatusGlyph, StepView, TaskDisplayState, TextColor},
 };
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 
 use crate::format::capitalize;
 
@@ -46,9 +46,9 @@ impl Tone {
     }
 }
 
-impl Render for Tone {
-    fn render_to(&self, buffer: &mut String) {
-        buffer.push_str(self.class());
+impl ToHtml for Tone {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(self.class());
     }
 }
 
@@ -112,9 +112,9 @@ impl Icon {
     }
 }
 
-impl Render for Icon {
-    fn render(&self) -> Markup {
-        html! { svg.icon aria-hidden="true" { use href=(self.href()) {} } }
+impl ToHtml for Icon {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(html! { svg.icon aria-hidden="true" { use href=(self.href()) {} } });
     }
 }
 
@@ -125,9 +125,9 @@ pub struct Status {
     pub label: String,
 }
 
-impl Render for Status {
-    fn render(&self) -> Markup {
-        html! { span.state.(self.tone) { (self.icon) (self.label) } }
+impl ToHtml for Status {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(html! { span.state.(self.tone) { (self.icon) (self.label) } });
     }
 }
 
@@ -160,12 +160,12 @@ impl Status {
         Self::new(Tone::Idle, Icon::Pending, label)
     }
 
-    pub fn badge(&self) -> Markup {
+    pub fn badge(&self) -> Html {
         html! { span.badge.(self.tone) { (self.icon) (self.label) } }
     }
 
     /// The icon alone, with the word for screen readers.
-    pub fn symbol(&self) -> Markup {
+    pub fn symbol(&self) -> Html {
         html! { svg.icon.(self.tone) role="img" aria-label=(self.label) { use href=(self.icon.href()) {} } }
     }
 

@@ -8,7 +8,7 @@ use baton_model::{
 use baton_proto::act::ActCommand;
 use clap::{Args, Subcommand};
 use jiff::{
-    SignedDuration, Timestamp, Zoned,
+    SignedDuration, Timestamp, ZonedDateTime,
     civil::{DateTime, Time, Weekday},
     tz::TimeZone,
 };
@@ -61,13 +61,13 @@ impl ScheduledStartTime {
     /// length of the gap. If the time occurs twice, the first occurrence that is still in the future is used.
     pub fn timestamp(self, now: Timestamp, zone: &TimeZone) -> Moment {
         let zoned = |at: DateTime| {
-            let first = zone.to_ambiguous_zoned(at).compatible().ok();
-            first.filter(|first| first.timestamp() > now).or_else(|| zone.to_ambiguous_zoned(at).later().ok())
+            let first = zone.to_ambiguous_zoned_datetime(at).compatible().ok();
+            first.filter(|first| first.timestamp() > now).or_else(|| zone.to_ambiguous_zoned_datetime(at).later().ok())
         };
         let found = match self {
             ScheduledStartTime::Day(at) => zoned(at),
             ScheduledStartTime::Next(day, time) => {
-                let today = Zoned::new(now, zone.clone()).date();
+                let today = ZonedDateTime::new(now, zone.clone()).date();
                 let days = (0..=7).filter_map(|ahead| today.checked_add(SignedDuration::from_hours(24 * ahead)).ok());
                 let days = days.filter(|date| day.is_none_or(|day| date.weekday() == day));
                 days.filter_map(|date| zoned(date.to_datetime(time))).find(|at| at.timestamp() > now)

@@ -22,7 +22,7 @@ pub(crate) trait Encodable: Sized {
 }
 
 pub(crate) fn encode<T: Encodable>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(&value.to_layout()).expect("postcard encodes every type of this crate into memory")
+    postcard::to_vec(&value.to_layout()).expect("postcard encodes every type of this crate into memory")
 }
 
 pub(crate) fn decode<T: Encodable>(bytes: &[u8]) -> io::Result<T> {

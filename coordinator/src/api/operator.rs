@@ -237,9 +237,9 @@ impl OperatorApi {
                 let before = state.groups.get(&group.name).filter(|stored| stored.booking.is_some()).cloned();
                 let comparison = HostComparison::plan(&state, &group);
                 let (change, revision) = try_definition(&mut state, &proposal)?;
-                comparisons.push(Some(comparison).filter(|_| {
-                    change != "unchanged" && state.groups.get(&group.name).is_some_and(|own| own.unsettled.is_none())
-                }));
+                let is_compared =
+                    change != "unchanged" && state.groups.get(&group.name).is_some_and(|own| own.unsettled.is_none());
+                comparisons.push(is_compared.then_some(comparison));
                 if let Some((before, after)) = before.zip(state.groups.get(&group.name)) {
                     warnings.extend(scheduler::definition_change_warning(&state, &group.name, &before, after));
                 }

@@ -76,7 +76,7 @@ impl HttpStatusProvider {
                 // Check the lease only if this host holds one, which means that it has a component that must stop when
                 // the lease expires. Any other host reports the role of the group member that it belongs to.
                 let holds = assign::lease_holders(group).any(|holder| holder == host);
-                let status = self.build_role_status(name, group, part, Some(host).filter(|_| holds));
+                let status = self.build_role_status(name, group, part, holds.then_some(host));
                 Some(HostRoleStatus { member: member.map(|member| member.to_string()), ..status })
             }
             None => {

@@ -91,28 +91,61 @@ macro_rules! name {
     };
 }
 
-name!(/// The name of a site: a failure domain such as a data center.
-    SiteName, "site");
-name!(/// The name of a machine with an agent, as in its certificate.
-    HostName, "host");
-name!(/// The name of a user or program that operates Baton, as in its certificate.
-    OperatorName, "operator");
-name!(/// The name of a group of hosts that fail over together.
-    GroupName, "group");
-name!(/// The name of a member, which can hold a group's primary role.
-    MemberName, "member");
-name!(/// A host's function in its group: `database`, `appliance`, `pom-aux`.
-    HostRole, "host role");
-name!(/// The name of a monitored component.
-    ComponentName, "component");
-name!(/// The name of a runbook.
-    RunbookName, "runbook");
-name!(/// The name of a periodic query on hosts.
-    SampleName, "sample");
-name!(/// The name of a notification channel.
-    ChannelName, "channel");
-name!(/// The name that identifies an installation in its notifications.
-    WatchName, "watch");
+name!(
+    /// The name of a site: a failure domain such as a data center.
+    SiteName,
+    "site"
+);
+name!(
+    /// The name of a machine with an agent, as in its certificate.
+    HostName,
+    "host"
+);
+name!(
+    /// The name of a user or program that operates Baton, as in its certificate.
+    OperatorName,
+    "operator"
+);
+name!(
+    /// The name of a group of hosts that fail over together.
+    GroupName,
+    "group"
+);
+name!(
+    /// The name of a member, which can hold a group's primary role.
+    MemberName,
+    "member"
+);
+name!(
+    /// A host's function in its group: `database`, `appliance`, `pom-aux`.
+    HostRole,
+    "host role"
+);
+name!(
+    /// The name of a monitored component.
+    ComponentName,
+    "component"
+);
+name!(
+    /// The name of a runbook.
+    RunbookName,
+    "runbook"
+);
+name!(
+    /// The name of a periodic query on hosts.
+    SampleName,
+    "sample"
+);
+name!(
+    /// The name of a notification channel.
+    ChannelName,
+    "channel"
+);
+name!(
+    /// The name that identifies an installation in its notifications.
+    WatchName,
+    "watch"
+);
 
 /// A fencing token incremented on each change of a group's primary. A new group starts at epoch 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema)]

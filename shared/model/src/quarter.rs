@@ -30,7 +30,7 @@ impl CalendarQuarter {
 }
 
 fn month_start(year: i16, month: i8) -> Moment {
-    let first = civil::date(year, month, 1).to_zoned(TimeZone::UTC).expect("every date is valid in UTC");
+    let first = civil::date(year, month, 1).to_zoned_datetime(TimeZone::UTC).expect("every date is valid in UTC");
     Moment(u64::try_from(first.timestamp().as_millisecond()).expect("the year is after 1970"))
 }
 

@@ -1,7 +1,7 @@
 //! A time axis, on which a wait that is longer than everything else is cut to a labelled break.
 
 use baton_model::time::{Moment, TimeSpan};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::percent;
 use crate::format;
@@ -69,7 +69,7 @@ impl TimeAxis {
         (left, (self.position(to) - left).max(BAR_WIDTH_MIN))
     }
 
-    pub fn rectangle(&self, class: &str, interval: Interval, y: i32, height: i32) -> Markup {
+    pub fn rectangle(&self, class: &str, interval: Interval, y: i32, height: i32) -> Html {
         let (x, width) = self.span(interval);
         html! {
             rect class=(class) x=(percent(x)) y=(y) width=(percent(width)) height=(height) rx=(if width < 1.2 { 2 } else { 5 }) {}
@@ -86,14 +86,14 @@ impl TimeAxis {
         times.map(|time| (self.position(self.from.plus(TimeSpan(time))), time)).filter(|(x, _)| *x < 97.0).collect()
     }
 
-    pub fn render_grid(&self, top: i32, bottom: i32) -> Markup {
+    pub fn render_grid(&self, top: i32, bottom: i32) -> Html {
         html! {
             @for gap in &self.breaks { (self.rectangle("axis-break", *gap, top, bottom - top)) }
             @for (x, _) in self.ticks() { line.grid-line x1=(percent(x)) y1=(top) x2=(percent(x)) y2=(bottom) {} }
         }
     }
 
-    pub fn render_labels(&self, y: i32) -> Markup {
+    pub fn render_labels(&self, y: i32) -> Html {
         let middles = self.breaks.iter().map(|gap| self.position(gap.0) + BREAK_WIDTH / 2.0);
         let ticks = self.ticks().into_iter().filter(|(x, _)| middles.clone().all(|middle| (x - middle).abs() > 8.0));
         html! {

@@ -7,7 +7,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
     view::{GroupPhases, SiteMoveEstimate, SitePlanView},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{axis::TimeAxis, diamond, percent};
 
@@ -33,7 +33,7 @@ impl<'a> SiteChart<'a> {
         Self { duration: is_measured.then_some(TimeSpan(end.0)), ..Self::new(groups, end) }
     }
 
-    pub fn render_axis(&self) -> Markup {
+    pub fn render_axis(&self) -> Html {
         html! {
             @if self.duration.is_some() {
                 svg height="35" role="img" aria-label="Time from the start" { (self.axis.render_labels(22)) }
@@ -42,7 +42,7 @@ impl<'a> SiteChart<'a> {
         }
     }
 
-    pub fn render_row(&self, group: &GroupName) -> Markup {
+    pub fn render_row(&self, group: &GroupName) -> Html {
         let (own, axis) = (self.groups.get(group).copied().unwrap_or_default(), &self.axis);
         let bars = [
             (own.prechecks, "bar precheck", "t-small", "Check"),

@@ -1,7 +1,7 @@
 //! A standby's replication lag over the last hour.
 
 use baton_model::{time::TimeSpan, view::MemberView};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{format, health, status::Tone};
 
@@ -10,15 +10,15 @@ const SCALE_MIN_MS: u64 = 1000;
 const HEIGHT: i32 = 20;
 
 /// The current lag beside its history, for a table cell.
-pub fn render_lag(member: &MemberView) -> Markup {
+pub fn render_lag(member: &MemberView) -> Html {
     let lag = member.replication.as_ref().and_then(|own| own.status.lag).filter(|_| !member.primary);
     html! { div.lag { span.num { (lag.map_or_else(|| "–".to_owned(), format::duration)) } (render(member, 0, 0, 72)) } }
 }
 
-pub(super) fn render(member: &MemberView, x: i32, y: i32, width: i32) -> Markup {
+pub(super) fn render(member: &MemberView, x: i32, y: i32, width: i32) -> Html {
     let history = &member.lag_history_ms;
     let Some(&highest) = history.iter().flatten().max().filter(|_| history.len() > 1 && !member.primary) else {
-        return Markup::default();
+        return Html::default();
     };
     let point = |(minute, lag): (usize, &Option<u64>)| {
         let share = (*lag)? as f64 / highest.max(SCALE_MIN_MS) as f64;

@@ -6,7 +6,7 @@ use baton_model::{
     view::StepView,
 };
 use jiff::tz::TimeZone;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{CHARACTER_WIDTH, axis::TimeAxis, diamond, fit, percent, text, time_legend};
 use crate::{
@@ -43,7 +43,7 @@ struct Timeline<'a> {
     deadline: Option<Moment>,
 }
 
-pub fn render(facts: &RunFacts, links: Option<&TimelineLinks>, zone: &TimeZone) -> Markup {
+pub fn render(facts: &RunFacts, links: Option<&TimelineLinks>, zone: &TimeZone) -> Html {
     let (run, mut bottom, mut lanes) = (facts.run, LANES_TOP, Vec::new());
     for lane in list_lanes(facts) {
         let top = bottom;
@@ -102,7 +102,7 @@ pub fn render(facts: &RunFacts, links: Option<&TimelineLinks>, zone: &TimeZone) 
     }
 }
 
-fn draw_lane_name(lane: &Lane, top: i32) -> Markup {
+fn draw_lane_name(lane: &Lane, top: i32) -> Html {
     let y = top + if lane.note.is_empty() { 25 } else { 18 };
     html! {
         g {
@@ -126,7 +126,7 @@ impl Timeline<'_> {
     }
 
     /// A rectangle with a label, where that fits.
-    fn draw_band(&self, class: &str, tone: Tone, interval: (Moment, Moment), y: i32, label: &str) -> Markup {
+    fn draw_band(&self, class: &str, tone: Tone, interval: (Moment, Moment), y: i32, label: &str) -> Html {
         let (x, width) = self.axis.span(interval);
         let needed = label.chars().count() as f64 * 7.0 + 12.0;
         html! {
@@ -137,7 +137,7 @@ impl Timeline<'_> {
         }
     }
 
-    fn draw_clients(&self) -> Markup {
+    fn draw_clients(&self) -> Html {
         let (run, end, y) = (self.facts.run, self.facts.end(), CLIENTS_TOP + 12);
         let Some(outage) = run.outage else { return text("t-small halo", 8, y + 15, "Downtime not measured") };
         let down = (outage.from, outage.to.unwrap_or(end));
@@ -154,7 +154,7 @@ impl Timeline<'_> {
         }
     }
 
-    fn draw_markers(&self) -> Markup {
+    fn draw_markers(&self) -> Html {
         let facts = self.facts;
         let transfer = facts.transferred_at().map(|at| (at, "info", "Transfer", display::format_time(at, self.zone)));
         let rto = self.deadline.zip(facts.rto).map(|(at, rto)| (at, "limit crit", "RTO", format::duration(rto)));
@@ -174,7 +174,7 @@ impl Timeline<'_> {
         }
     }
 
-    fn draw_bar(&self, bar: &Bar, lane: &Lane, y: i32) -> Markup {
+    fn draw_bar(&self, bar: &Bar, lane: &Lane, y: i32) -> Html {
         let (Bar { step, interval, .. }, run) = (bar, self.facts.run);
         let (x, width) = self.axis.span(*interval);
         let (class, text_class) = match bar.tone {
@@ -242,7 +242,7 @@ impl Timeline<'_> {
         }
     }
 
-    fn draw_not_started(&self, lane: &Lane, y: i32) -> Markup {
+    fn draw_not_started(&self, lane: &Lane, y: i32) -> Html {
         html! {
             @for (step, x) in lane.not_started.iter().zip([10, 46]) {
                 a href=[self.href(step, lane)] {

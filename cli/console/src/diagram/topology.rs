@@ -2,7 +2,7 @@
 
 use baton_encoding::join_truncated;
 use baton_model::view::GroupView;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{fit, icon, sparkline, text};
 use crate::{
@@ -26,7 +26,7 @@ const LEGEND: [(&str, &str); 5] = [
 ];
 
 /// Renders both layouts. The stylesheet shows the one that fits.
-pub fn render(group: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render(group: &GroupView, context: &PageRenderContext) -> Html {
     let clients = ClientTiers::of(group);
     html! {
         div.canvas {
@@ -43,7 +43,7 @@ pub fn render(group: &GroupView, context: &PageRenderContext) -> Markup {
     }
 }
 
-fn draw(class: &str, layout: &TopologyLayout, group: &GroupView, context: &PageRenderContext) -> Markup {
+fn draw(class: &str, layout: &TopologyLayout, group: &GroupView, context: &PageRenderContext) -> Html {
     let service = health::service(group).tone;
     let traffic = match service {
         Tone::Critical => "broken crit",
@@ -70,11 +70,11 @@ fn draw(class: &str, layout: &TopologyLayout, group: &GroupView, context: &PageR
     }
 }
 
-fn rectangle(class: &str, area: Rectangle, radius: i32) -> Markup {
+fn rectangle(class: &str, area: Rectangle, radius: i32) -> Html {
     html! { rect class=(class) x=(area.x) y=(area.y) width=(area.width) height=(area.height) rx=(radius) {} }
 }
 
-fn draw_arrow(Arrow { path, tip: (x, y), direction: (dx, dy) }: &Arrow, class: &str, is_broken: bool) -> Markup {
+fn draw_arrow(Arrow { path, tip: (x, y), direction: (dx, dy) }: &Arrow, class: &str, is_broken: bool) -> Html {
     html! {
         path.edge.(class) d=(path) {}
         @if is_broken {
@@ -87,7 +87,7 @@ fn draw_arrow(Arrow { path, tip: (x, y), direction: (dx, dy) }: &Arrow, class: &
     }
 }
 
-fn draw_client(node: &ClientNode, area: Rectangle, context: &PageRenderContext) -> Markup {
+fn draw_client(node: &ClientNode, area: Rectangle, context: &PageRenderContext) -> Html {
     let Rectangle { x, y, width, .. } = area;
     html! {
         a.node.crit[node.has_failed()] href=[node.hosts.as_ref().map(|filter| context.url(format_args!("hosts{filter}")))] {
@@ -101,7 +101,7 @@ fn draw_client(node: &ClientNode, area: Rectangle, context: &PageRenderContext) 
     }
 }
 
-fn draw_link_label(PlacedLink { member, link, label, .. }: &PlacedLink) -> Markup {
+fn draw_link_label(PlacedLink { member, link, label, .. }: &PlacedLink) -> Html {
     let tone = if link.is_broken() { Some(Tone::Critical) } else { health::standby(member).tone.problem() };
     let lag = link.lag.map_or_else(|| "unknown".to_owned(), format::duration);
     html! {
@@ -116,7 +116,7 @@ fn draw_link_label(PlacedLink { member, link, label, .. }: &PlacedLink) -> Marku
     }
 }
 
-fn draw_member(&MemberNode { member, others, area, .. }: &MemberNode, group: &GroupView) -> Markup {
+fn draw_member(&MemberNode { member, others, area, .. }: &MemberNode, group: &GroupView) -> Html {
     let Rectangle { x, y, width, .. } = area;
     let role = health::role(member, group);
     let status = if member.primary { health::service(group) } else { health::standby(member) };

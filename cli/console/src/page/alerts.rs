@@ -5,7 +5,7 @@ use baton_model::{
     time::Moment,
     view::{GroupView, RunSummary, RunView},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageRenderContext, widgets};
 use crate::{plan_requests::plan_page_for_command, run_facts::failed_step, status::Status};
@@ -22,13 +22,13 @@ pub struct AlertList<'a> {
 }
 
 impl AlertList<'_> {
-    pub fn render(&self, alerts: &[Alert], context: &PageRenderContext) -> Markup {
+    pub fn render(&self, alerts: &[Alert], context: &PageRenderContext) -> Html {
         let (first, rest) = alerts.split_at(alerts.len().min(EXPANDED_MAX));
         let list = |alerts: &[Alert]| html! { ul { @for alert in alerts { (self.render_alert(alert, context)) } } };
         html! { (list(first)) @if !rest.is_empty() { details { summary { (rest.len()) " more" } (list(rest)) } } }
     }
 
-    fn render_alert(&self, alert: &Alert, context: &PageRenderContext) -> Markup {
+    fn render_alert(&self, alert: &Alert, context: &PageRenderContext) -> Html {
         let (severity, run) = (Status::of_severity(alert.grade), run_of(alert, self.groups));
         let failure =
             self.run.filter(|view| run.is_some_and(|run| run.id == view.summary.id)).and_then(describe_failure);

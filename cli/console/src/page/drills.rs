@@ -11,7 +11,7 @@ use baton_model::{
     view::{GroupView, RunSummary, RunbookView, SiteEvidence},
 };
 use jiff::tz::TimeZone;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};
 use crate::{format, status::Status};
@@ -56,7 +56,7 @@ fn render_row(
     runbook: &RunbookView,
     now: Moment,
     context: &PageRenderContext,
-) -> Markup {
+) -> Html {
     let dash = || "–".to_owned();
     let took = run.and_then(|run| Some(run.ended?.since(run.started.when)));
     let downtime = runbook.practised.as_ref().and_then(|last| Some(last.outage?.max_duration(now)));
@@ -81,7 +81,7 @@ fn render_row(
     }
 }
 
-pub(super) fn render_evidence(sites: &[SiteEvidence], zone: &TimeZone) -> Markup {
+pub(super) fn render_evidence(sites: &[SiteEvidence], zone: &TimeZone) -> Html {
     html! {
         @for site in sites {
             section.card {
@@ -99,7 +99,7 @@ pub(super) fn render_evidence(sites: &[SiteEvidence], zone: &TimeZone) -> Markup
     }
 }
 
-pub(super) fn render_last_drill(group: &GroupView) -> Markup {
+pub(super) fn render_last_drill(group: &GroupView) -> Html {
     let last = group.tests.drills.iter().rfind(|drill| drill.succeeded);
     html! {
         @if let Some(last) = last { (format::age(group.now.since(last.at))) } @else { span.muted { "None recorded" } }
@@ -111,7 +111,7 @@ pub(super) fn render_last_drill(group: &GroupView) -> Markup {
     }
 }
 
-pub(super) fn render_last_rehearsal(group: &GroupView, context: &PageRenderContext) -> Markup {
+pub(super) fn render_last_rehearsal(group: &GroupView, context: &PageRenderContext) -> Html {
     html! {
         @match group.tests.rehearsals.last() {
             None => span.muted { "None recorded" },

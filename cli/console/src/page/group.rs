@@ -4,7 +4,7 @@ use baton_model::{
     alert::{self, GroupSummary, IncidentKind},
     view::{GroupView, RunSummary, RunView},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, alerts::AlertList, incident, runs, widgets};
 use crate::{
@@ -90,7 +90,7 @@ pub fn render(
 }
 
 /// The badges are omitted during a failover and without a quorum, when the samples behind them are outdated.
-fn render_head(view: &GroupView, is_failing_over: bool, context: &PageRenderContext) -> Markup {
+fn render_head(view: &GroupView, is_failing_over: bool, context: &PageRenderContext) -> Html {
     let (ready, standbys) = (health::ready_standbys(view), health::standbys(view).count());
     let label = format!("{ready} of {} ready", format::count(standbys, "standby"));
     let readiness = if ready == standbys { Status::ok(label) } else { Status::warning(label) };

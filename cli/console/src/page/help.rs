@@ -2,7 +2,7 @@
 
 use baton_model::time::Moment;
 use btn::catalogue::{self, LIST_MARKER};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};
 use crate::status::Icon;
@@ -65,7 +65,7 @@ pub fn render_code(code: &str, now: Moment, context: &PageRenderContext) -> Opti
 }
 
 /// Renders the paragraphs and lists of a catalogue entry.
-fn render_text(text: &str) -> Markup {
+fn render_text(text: &str) -> Html {
     let lines: Vec<&str> = text.lines().collect();
     let blocks = lines.chunk_by(|line, next| line.starts_with(LIST_MARKER) && next.starts_with(LIST_MARKER));
     html! {
@@ -80,7 +80,7 @@ fn render_text(text: &str) -> Markup {
 }
 
 /// Renders text in backticks as `<code>`.
-fn render_code_spans(text: &str) -> Markup {
+fn render_code_spans(text: &str) -> Html {
     html! {
         @for (number, part) in text.split('`').enumerate() {
             @if number % 2 == 1 { code { (part) } } @else { (part) }

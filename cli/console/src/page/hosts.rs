@@ -4,7 +4,7 @@ use baton_model::{
     time::Moment,
     view::{GroupView, HostResources, HostView},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};
 use crate::{format, health, query::PageQuery, status::Status};
@@ -65,7 +65,7 @@ pub fn render(
     PageBody::new(Tab::Hosts, "Hosts", now, vec![("head", head), ("hosts", table)]).with_form(true)
 }
 
-fn render_row(host: &HostView, group: Option<&GroupView>, now: Moment, context: &PageRenderContext) -> Markup {
+fn render_row(host: &HostView, group: Option<&GroupView>, now: Moment, context: &PageRenderContext) -> Html {
     let more = host.groups.len().saturating_sub(GROUPS_MAX);
     let is_partial = health::is_connected(host) && !host.not_reached_by.is_empty();
     html! {
@@ -97,7 +97,7 @@ fn render_row(host: &HostView, group: Option<&GroupView>, now: Moment, context: 
     }
 }
 
-pub(super) fn render_components(host: &HostView, group: &GroupView) -> Markup {
+pub(super) fn render_components(host: &HostView, group: &GroupView) -> Html {
     html! {
         ul.components {
             @for view in group.components.iter().filter(|view| view.host == host.name) {

@@ -4,7 +4,7 @@ use baton_model::{
     alert::{GroupSummary, Incident, IncidentKind},
     view::GroupView,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageRenderContext, alerts::AlertList, widgets};
 use crate::{format, status::Tone};
@@ -20,7 +20,7 @@ pub(super) fn render(
     summary: &GroupSummary,
     list: &AlertList<'_>,
     context: &PageRenderContext,
-) -> Markup {
+) -> Html {
     let Some(incident) = of(summary) else { return html! {} };
     let (color, action) = summary.describe_action();
     let command = incident.action.as_ref().and_then(|own| own.command.as_ref());

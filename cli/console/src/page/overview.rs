@@ -7,7 +7,7 @@ use baton_model::{
     ids::RunId,
     view::{ClusterView, CoordinatorView, GroupView, RunView, SystemStatusView, TextColor},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     PageBody, PageRenderContext, Tab,
@@ -80,7 +80,7 @@ pub(super) fn sites(groups: &[GroupView]) -> BTreeMap<&str, usize> {
     sites
 }
 
-fn render_head(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
+fn render_head(view: &SystemStatusView, context: &PageRenderContext) -> Html {
     let tones: Vec<_> = view.groups.iter().map(|group| health::service(group).tone).collect();
     let [up, unknown] = [Tone::Ok, Tone::Idle].map(|tone| tones.iter().filter(|own| **own == tone).count());
     let hosts: BTreeMap<_, _> = view.groups.iter().flat_map(GroupView::hosts).collect();
@@ -117,7 +117,7 @@ fn coordinator_status(member: &CoordinatorView) -> Status {
     }
 }
 
-fn render_quorum(cluster: &ClusterView) -> Markup {
+fn render_quorum(cluster: &ClusterView) -> Html {
     let voters = cluster.members.iter().filter(|member| !member.spare);
     let is_up =
         |member: &&CoordinatorView| !member.silent && member.apart.is_none() && member.disk_stalled_ms.is_none();

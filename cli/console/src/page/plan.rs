@@ -12,7 +12,7 @@ use baton_model::{
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::PlanRequest;
 use jiff::tz::TimeZone;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     PageBody, PageRenderContext, Tab, group::render_primary_warning, render_fault, runbook_form::RunbookForm, widgets,
@@ -82,7 +82,7 @@ pub fn render(
             }
             @if let Some(offer) = offer {
                 @let warnings = render_warnings(offer.view);
-                @if !warnings.0.is_empty() {
+                @if !warnings.clone().into_string().is_empty() {
                     section.card { header { h2 { "Before you start" } } ul.body.points { (warnings) } }
                 }
                 (render_data_loss(offer.view))
@@ -95,7 +95,7 @@ pub fn render(
     PageBody::new(Tab::Overview, format!("{} of {}", runbook.name, group.name), *now, vec![("plan", markup)])
 }
 
-fn render_head(params: &PlanPageParams, view: Option<&PlanView>, context: &PageRenderContext) -> Markup {
+fn render_head(params: &PlanPageParams, view: Option<&PlanView>, context: &PageRenderContext) -> Html {
     let PlanPageParams { group, runbook, now, .. } = params;
     let title = html! {
         h1 {
@@ -128,7 +128,7 @@ fn render_options(
     view: Option<&PlanView>,
     blockers: &[&Fault],
     context: &PageRenderContext,
-) -> Markup {
+) -> Html {
     let PlanPageParams { group, runbook, .. } = params;
     let mut request = params.request.clone();
     if let Some(PlanView { plan, .. }) = view {
@@ -169,12 +169,12 @@ fn scheduled_time(params: &PlanPageParams, context: &PageRenderContext) -> Optio
     Some(display::format_minute(Moment(at), &context.zone))
 }
 
-pub(super) fn render_point(status: &Status, content: Markup) -> Markup {
+pub(super) fn render_point(status: &Status, content: Html) -> Html {
     html! { li { (status.symbol()) div { h3 { (status.label) } (content) } } }
 }
 
 /// Renders the plan's risks as list items.
-pub(super) fn render_warnings(view: &PlanView) -> Markup {
+pub(super) fn render_warnings(view: &PlanView) -> Html {
     let group = &view.plan.group;
     html! {
         @for risks in view.risks().chunk_by(|risk, next| risk.color == next.color) {
@@ -187,8 +187,8 @@ pub(super) fn render_warnings(view: &PlanView) -> Markup {
     }
 }
 
-pub(super) fn render_data_loss(view: &PlanView) -> Markup {
-    let Some(loss) = &view.bill else { return Markup::default() };
+pub(super) fn render_data_loss(view: &PlanView) -> Html {
+    let Some(loss) = &view.bill else { return Html::default() };
     html! {
         section.card.danger {
             header { (Icon::Warning) h2 { "Estimated data loss of " (view.plan.group) } }
@@ -231,7 +231,7 @@ fn render_start(
     params: &PlanPageParams,
     CachedRunPlan { id, view }: &CachedRunPlan,
     context: &PageRenderContext,
-) -> Markup {
+) -> Html {
     let (plan, accepts) = (&view.plan, params.request.accept_data_loss);
     let lacks_consent = view.needs_acceptance() && !accepts && !params.is_drill;
     let has_variants = accepts || lacks_consent || plan.kind == RunbookKind::Forced;
@@ -273,7 +273,7 @@ fn render_start(
 }
 
 /// Renders a footer for printouts, which would otherwise lack the date and the user name.
-fn render_print_footer(view: &PlanView, now: Moment, context: &PageRenderContext) -> Markup {
+fn render_print_footer(view: &PlanView, now: Moment, context: &PageRenderContext) -> Html {
     let [own, utc] = [&context.zone, &TimeZone::UTC].map(|zone| display::format_datetime(now, zone));
     html! {
         p.paper {

@@ -12,7 +12,7 @@ use baton_model::{
     view::{GroupView, RunSummary, RunTriggerKind, RunView, SiteEvidence, SiteMoveView, TaskView, site_move_kind},
 };
 use jiff::tz::TimeZone;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{ICONS_SVG, drills, is_hidden, render_html, run::figures, widgets};
 use crate::{diagram::timeline, format, run_facts::RunFacts, status::Status};
@@ -78,7 +78,7 @@ pub fn render_evidence_document(sites: &[SiteEvidence], now: Moment, zone: &Time
     render_frame("failover tests", now, zone, &body, &sites)
 }
 
-fn render_frame(id: &str, now: Moment, zone: &TimeZone, body: &Markup, document: &impl serde::Serialize) -> String {
+fn render_frame(id: &str, now: Moment, zone: &TimeZone, body: &Html, document: &impl serde::Serialize) -> String {
     render_html(html! {
         (DOCTYPE)
         html lang="en" {
@@ -87,7 +87,8 @@ fn render_frame(id: &str, now: Moment, zone: &TimeZone, body: &Markup, document:
                 meta name="viewport" content="width=device-width,initial-scale=1";
                 title { "Report of " (id) }
                 style {
-                    (PreEscaped(include_str!("../../asset/baton.css"))) (PreEscaped(include_str!("../../asset/report.css")))
+                    (Html::from_already_escaped_const(include_str!("../../asset/baton.css")))
+                    (Html::from_already_escaped_const(include_str!("../../asset/report.css")))
                 }
             }
             body {
@@ -99,17 +100,17 @@ fn render_frame(id: &str, now: Moment, zone: &TimeZone, body: &Markup, document:
                     (body)
                     div.signatures { span { "reviewed by" } span { "follow-up actions" } span { "date" } }
                 }
-                script type="application/json" id="document" { (PreEscaped(embedded_json(document))) }
+                script type="application/json" id="document" { (Html::from_already_escaped(embedded_json(document))) }
             }
         }
     })
 }
 
-fn card(title: &str, content: Markup) -> Markup {
+fn card(title: &str, content: Html) -> Html {
     html! { section.card { header { h2 { (title) } } div.body { (content) } } }
 }
 
-fn render_request(started: &ChangeAuthor, ended: Option<Moment>, reason: &str, zone: &TimeZone) -> Markup {
+fn render_request(started: &ChangeAuthor, ended: Option<Moment>, reason: &str, zone: &TimeZone) -> Html {
     html! {
         "Requested by " (started.who) " at " (format_local_and_utc(started.when, zone))
         @if let Some(ended) = ended { ", finished at " (format_local_and_utc(ended, zone)) }
@@ -117,7 +118,7 @@ fn render_request(started: &ChangeAuthor, ended: Option<Moment>, reason: &str, z
     }
 }
 
-fn render_run(run: &RunView, group: &GroupView, runs: &[RunSummary], zone: &TimeZone) -> Markup {
+fn render_run(run: &RunView, group: &GroupView, runs: &[RunSummary], zone: &TimeZone) -> Html {
     let (summary, facts) = (&run.summary, RunFacts::new(run, Some(group)));
     let title = html! { h1 { (title(run)) } (Status::of_run(summary).badge()) };
     let rehearsal = group.tests.rehearsals.iter().find(|rehearsal| rehearsal.run == summary.id);
@@ -169,7 +170,7 @@ fn format_local_and_utc(moment: Moment, zone: &TimeZone) -> String {
     if local == utc { format!("{utc} UTC") } else { format!("{local} ({utc} UTC)") }
 }
 
-fn render_decisions(run: &RunView, zone: &TimeZone) -> Markup {
+fn render_decisions(run: &RunView, zone: &TimeZone) -> Html {
     let lines =
         run.history.iter().filter(|line| matches!(line.author.who, ChangeActor::Operator(_)) && !line.is_run_outcome());
     html! {
@@ -183,7 +184,7 @@ fn render_decisions(run: &RunView, zone: &TimeZone) -> Markup {
     }
 }
 
-fn render_steps(facts: &RunFacts) -> Markup {
+fn render_steps(facts: &RunFacts) -> Html {
     let host = |task: &TaskView| match task.attempt {
         0 | 1 => task.host.to_string(),
         attempts => format!("{} ({attempts} attempts)", task.host),
@@ -210,7 +211,7 @@ fn render_steps(facts: &RunFacts) -> Markup {
 }
 
 /// Renders the group's active alerts, whether or not this run caused them.
-fn render_active_alerts(group: &GroupView, zone: &TimeZone) -> Markup {
+fn render_active_alerts(group: &GroupView, zone: &TimeZone) -> Html {
     let alerts = alert::group_alerts(group);
     html! {
         @if alerts.is_empty() { p { "No active alerts." } }

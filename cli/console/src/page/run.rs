@@ -4,7 +4,7 @@ use baton_model::{
     plan::RunbookKind,
     view::{GroupView, RunView, describe_options},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};
 use crate::{
@@ -54,7 +54,7 @@ fn needs_operator(view: &RunView) -> bool {
     !view.summary.over && (view.summary.waiting || !view.summary.why.is_empty()) && !view.words.is_empty()
 }
 
-fn render_head(view: &RunView, context: &PageRenderContext) -> Markup {
+fn render_head(view: &RunView, context: &PageRenderContext) -> Html {
     let (run, url) = (&view.summary, context.run_url(&view.summary.id));
     let crumbs =
         [(context.url("runs"), "Runs"), (context.url(format_args!("group/{}", run.group)), run.group.as_str())];
@@ -86,7 +86,7 @@ fn render_head(view: &RunView, context: &PageRenderContext) -> Markup {
     widgets::page_head(&crumbs, title, subtitle, actions)
 }
 
-fn render_request(view: &RunView) -> Markup {
+fn render_request(view: &RunView) -> Html {
     html! {
         section.card {
             header { h2 { "Request" } }

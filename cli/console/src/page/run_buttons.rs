@@ -5,16 +5,16 @@ use baton_model::{
     view::{AvailableRunCommandView, RunPhaseView, RunView},
 };
 use baton_platform::identity::OperatorRole;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageRenderContext, widgets};
 use crate::{format::capitalize, run_commands::RunControlCommand};
 
 /// Renders each button with its CLI equivalent. Buttons that the user may not use are disabled and show the reason.
-pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Markup {
+pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Html {
     let run = &view.summary;
     if run.over || (run.phase == RunPhaseView::Aborting && view.words.is_empty()) {
-        return Markup::default();
+        return Html::default();
     }
     if view.words.is_empty() {
         return html! { p.body.muted { "The coordinators report no available commands. See \"baton --help\"." } };
@@ -52,7 +52,7 @@ pub fn render_choice(
     command: Option<&RunControlCommand>,
     is_suggested: bool,
     denial: Option<String>,
-) -> Markup {
+) -> Html {
     let is_filled = is_suggested && command.is_some_and(|command| !command.is_irreversible());
     let is_dangerous = matches!(offered.verb.as_str(), "abort" | "override");
     let encoded = command.map(RunControlCommand::encode).unwrap_or_default();

@@ -8,7 +8,7 @@ use baton_model::{
     view::{GroupView, MemberView, RunbookView},
 };
 use baton_proto::v1::PlanRequest;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use super::PageRenderContext;
@@ -31,7 +31,7 @@ impl RunbookForm<'_> {
     }
 
     /// With `only_ready`, other standbys are disabled. The plan page offers them, together with the override.
-    pub fn render_target(&self, only_ready: bool) -> Markup {
+    pub fn render_target(&self, only_ready: bool) -> Html {
         let standbys = health::standbys(self.group);
         let is_offered = |member: &MemberView| {
             !only_ready || member.way_back_moves || health::standby(member).tone.problem().is_none()
@@ -53,7 +53,7 @@ impl RunbookForm<'_> {
         }
     }
 
-    pub fn render_inputs(&self, only_required: bool) -> Markup {
+    pub fn render_inputs(&self, only_required: bool) -> Html {
         let RunbookView { inputs, asks, .. } = self.runbook;
         // Older coordinators report only the names of required inputs.
         let untyped = RunbookInput {
@@ -74,7 +74,7 @@ impl RunbookForm<'_> {
         }
     }
 
-    fn render_input(&self, name: &str, input: &RunbookInput, is_required: bool) -> Markup {
+    fn render_input(&self, name: &str, input: &RunbookInput, is_required: bool) -> Html {
         let (field, error) =
             (format!("{}input.{name}", self.prefix), input_error(self.group, self.runbook, self.request, name));
         let default = input.default.as_ref().map(format_value).unwrap_or_default();
@@ -139,7 +139,7 @@ impl RunbookForm<'_> {
     }
 
     /// Renders a field for each override that is in use or would lift one of `blockers`. The others are collapsed.
-    pub fn render_overrides<'f>(&self, blockers: impl IntoIterator<Item = &'f Fault>) -> Markup {
+    pub fn render_overrides<'f>(&self, blockers: impl IntoIterator<Item = &'f Fault>) -> Html {
         let mut guards: BTreeSet<&str> = self.request.overrides.keys().map(String::as_str).collect();
         let lifting: Vec<_> = blockers.into_iter().map(lifting_guard).collect();
         guards.extend(lifting.iter().flatten());

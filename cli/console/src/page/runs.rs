@@ -7,7 +7,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
     view::{RunSummary, RunTriggerKind},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};
 use crate::{
@@ -115,7 +115,7 @@ fn matches(run: &RunSummary, query: &PageQuery, now: Moment) -> bool {
         && (!query.has("text") || text().contains(&query.get("text").trim().to_lowercase()))
 }
 
-fn render_filters(runs: &[RunSummary], query: &PageQuery, url: &str) -> Markup {
+fn render_filters(runs: &[RunSummary], query: &PageQuery, url: &str) -> Html {
     let names = |field: &str, name: fn(&RunSummary) -> &str| {
         let names: BTreeSet<_> = runs.iter().map(name).chain(query.has(field).then(|| query.get(field))).collect();
         names.into_iter().map(|name| (name, name)).collect::<Vec<_>>()
@@ -143,7 +143,7 @@ fn render_filters(runs: &[RunSummary], query: &PageQuery, url: &str) -> Markup {
 }
 
 /// With `all_groups`, the table names each run's group, and nests the runs of a site move.
-pub(super) fn render_table(runs: &[&RunSummary], all_groups: bool, now: Moment, context: &PageRenderContext) -> Markup {
+pub(super) fn render_table(runs: &[&RunSummary], all_groups: bool, now: Moment, context: &PageRenderContext) -> Html {
     if runs.is_empty() {
         return html! { p.empty { "No runs" } };
     }
@@ -172,7 +172,7 @@ pub(super) fn render_table(runs: &[&RunSummary], all_groups: bool, now: Moment, 
     }
 }
 
-fn render_row(run: &RunSummary, all_groups: bool, now: Moment, context: &PageRenderContext) -> Markup {
+fn render_row(run: &RunSummary, all_groups: bool, now: Moment, context: &PageRenderContext) -> Html {
     let (_, label, icon) = describe_trigger(trigger(run));
     let detail = match run.transfer.as_ref().and_then(|transfer| transfer.outage) {
         _ if !run.why.is_empty() => run.why.clone(),

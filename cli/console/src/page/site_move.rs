@@ -8,7 +8,7 @@ use baton_model::{
     view::{AvailableRunCommandView, GroupPhases, SiteMoveGroupView, SiteMoveView, site_move_kind},
 };
 use baton_platform::identity::OperatorRole;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, confirm::Confirmation, run_buttons::render_choice, widgets};
 use crate::{
@@ -43,7 +43,7 @@ pub fn render(view: &SiteMoveView, context: &PageRenderContext) -> PageBody {
     PageBody::new(Tab::Runs, format!("{} {}", view.id, view.phase.as_str()), view.now, parts).with_form(is_waiting)
 }
 
-fn render_head(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
+fn render_head(view: &SiteMoveView, context: &PageRenderContext) -> Html {
     let title = html! {
         h1 { "Site " (site_move_kind(view.forced)) ": " (view.from) " → " (view.to) } (Status::of_site_move(view.phase).badge())
     };
@@ -58,7 +58,7 @@ fn render_head(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
     widgets::page_head(&[(context.url("runs"), "Runs")], title, subtitle, report)
 }
 
-fn render_figures(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
+fn render_figures(view: &SiteMoveView, context: &PageRenderContext) -> Html {
     let moved = view.moved_groups();
     let longest = view.groups.iter().filter_map(|own| Some((own.outage?.max_duration(view.now), &own.group))).max();
     let waiting: Vec<_> = view.open_runs().filter(|run| run.waiting).collect();
@@ -91,7 +91,7 @@ fn render_figures(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
 }
 
 /// The table that the preview and the progress share. `result` names the column after the chart.
-pub(super) fn render_chart(chart: &SiteChart, result: &str, rows: Markup) -> Markup {
+pub(super) fn render_chart(chart: &SiteChart, result: &str, rows: Html) -> Html {
     html! {
         section.card {
             header { h2 { "Order and downtime" } (time_legend()) }
@@ -120,7 +120,7 @@ pub(super) fn render_group_cells(
     group: &GroupName,
     depends_on: &BTreeSet<GroupName>,
     context: &PageRenderContext,
-) -> Markup {
+) -> Html {
     html! {
         td { span.order { (order) } }
         th scope="row" {
@@ -132,12 +132,7 @@ pub(super) fn render_group_cells(
     }
 }
 
-fn render_row(
-    group: &SiteMoveGroupView,
-    view: &SiteMoveView,
-    chart: &SiteChart,
-    context: &PageRenderContext,
-) -> Markup {
+fn render_row(group: &SiteMoveGroupView, view: &SiteMoveView, chart: &SiteChart, context: &PageRenderContext) -> Html {
     let pruned = || Status::new(Tone::Idle, Icon::Note, format::capitalize(&group.state));
     html! {
         tr {
@@ -200,9 +195,9 @@ pub fn abort_confirmation(view: &SiteMoveView) -> Confirmation {
     }
 }
 
-fn render_commands(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
+fn render_commands(view: &SiteMoveView, context: &PageRenderContext) -> Html {
     if view.phase.is_finished() {
-        return Markup::default();
+        return Html::default();
     }
     let is_paused = view.is_paused();
     let first = match is_paused {

@@ -6,7 +6,7 @@ use baton_model::{
     outcome::Fault,
     view::{GroupView, SitePlanGroupView, SitePlanView, SystemStatusView, site_move_kind},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     PageBody, PageRenderContext, Tab,
@@ -78,7 +78,7 @@ impl SitePlanPage<'_> {
         self.status.groups.iter().find(|group| group.name == *name)
     }
 
-    fn render_order(&self, view: &SitePlanView, chart: &SiteChart, context: &PageRenderContext) -> Markup {
+    fn render_order(&self, view: &SitePlanView, chart: &SiteChart, context: &PageRenderContext) -> Html {
         let details = |group: &GroupName, label: &str| {
             html! {
                 @let url = context.url(format_args!("site{}#selected", self.query.clone().with("group", group)));
@@ -130,7 +130,7 @@ impl SitePlanPage<'_> {
         site_move::render_chart(chart, "Estimated downtime", rows)
     }
 
-    fn render_notes(&self, view: &SitePlanView, context: &PageRenderContext) -> Markup {
+    fn render_notes(&self, view: &SitePlanView, context: &PageRenderContext) -> Html {
         let healthy = view
             .groups
             .iter()
@@ -176,7 +176,7 @@ fn with_console_remedy(fault: &Fault) -> Fault {
     Fault { remedy: remedy.to_owned(), ..fault.clone() }
 }
 
-fn render_figures(view: &SitePlanView, chart: &SiteChart) -> Markup {
+fn render_figures(view: &SitePlanView, chart: &SiteChart) -> Html {
     let estimates = view.estimate_downtimes();
     let downtimes = view.groups.iter().filter_map(|own| Some((*estimates.get(&own.group)?, own)));
     let late = downtimes.clone().filter(|(downtime, own)| own.rto.is_some_and(|rto| *downtime > rto));

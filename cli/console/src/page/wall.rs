@@ -5,7 +5,7 @@ use baton_model::{
     alert::Alert,
     view::{ClusterView, GroupView, SystemStatusView},
 };
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{
     ICONS_SVG, PageBody, PageRenderContext, Tab,
@@ -53,7 +53,7 @@ pub fn render_document(page_body: &PageBody, context: &PageRenderContext) -> Str
     })
 }
 
-fn render_top_alert(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
+fn render_top_alert(view: &SystemStatusView, context: &PageRenderContext) -> Html {
     let Some(alert) = view.matters.first() else {
         return html! { section.card.body { h1 { (Status::ok("No open alerts")) } } };
     };
@@ -73,7 +73,7 @@ fn render_top_alert(view: &SystemStatusView, context: &PageRenderContext) -> Mar
     }
 }
 
-fn render_group_card(group: &GroupView, worst: Option<&Alert>) -> Markup {
+fn render_group_card(group: &GroupView, worst: Option<&Alert>) -> Html {
     let status = match worst {
         Some(alert) => Status { label: alert.title(std::slice::from_ref(group)), ..Status::of_severity(alert.grade) },
         None => health::readiness(group).0,

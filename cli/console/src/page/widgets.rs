@@ -6,7 +6,7 @@ use baton_model::{
     view::{ChangeHistoryEntry, StaleStateView, TextLine},
 };
 use btn::catalogue;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::PageRenderContext;
 use crate::{
@@ -20,7 +20,7 @@ const ROWS_PER_PAGE: usize = 50;
 const EXPANDED_HOSTS_MAX: usize = 12;
 
 /// `crumbs` holds the URL and the name of each page above this one.
-pub fn page_head(crumbs: &[(String, &str)], title: Markup, subtitle: Markup, actions: Markup) -> Markup {
+pub fn page_head(crumbs: &[(String, &str)], title: Html, subtitle: Html, actions: Html) -> Html {
     html! {
         div.page-head {
             div {
@@ -36,7 +36,7 @@ pub fn page_head(crumbs: &[(String, &str)], title: Markup, subtitle: Markup, act
 }
 
 /// The banner of a page that shows stale state. It also makes the browser script treat the page as not live.
-pub fn stale_banner(stale: Option<&StaleStateView>, context: &PageRenderContext) -> Markup {
+pub fn stale_banner(stale: Option<&StaleStateView>, context: &PageRenderContext) -> Html {
     html! {
         @if let Some(stale) = stale {
             @let time = display::format_time(stale.as_of, &context.zone);
@@ -47,18 +47,18 @@ pub fn stale_banner(stale: Option<&StaleStateView>, context: &PageRenderContext)
     }
 }
 
-pub fn plain_head(title: &str, subtitle: &str) -> Markup {
-    page_head(&[], html! { h1 { (title) } }, html! { (subtitle) }, Markup::default())
+pub fn plain_head(title: &str, subtitle: &str) -> Html {
+    page_head(&[], html! { h1 { (title) } }, html! { (subtitle) }, Html::default())
 }
 
 /// A command line, which does not wrap inside an option.
-pub fn command(line: &str) -> Markup {
+pub fn command(line: &str) -> Html {
     html! {
         code.command { @for (number, word) in line.split(' ').enumerate() { @if number > 0 { " " } span { (word) } } }
     }
 }
 
-pub fn text_lines(lines: &[TextLine]) -> Markup {
+pub fn text_lines(lines: &[TextLine]) -> Html {
     html! {
         @for TextLine { color, glyph, hosts, text, block } in lines {
             div.result {
@@ -85,11 +85,11 @@ pub fn fault_title(fault: &Fault) -> String {
     entry.map_or_else(|| format!("Error {}", fault.code), |(_, entry)| entry.title.replace('`', ""))
 }
 
-pub fn fault_detail(fault: &Fault, context: &PageRenderContext) -> Markup {
+pub fn fault_detail(fault: &Fault, context: &PageRenderContext) -> Html {
     html! { p { (fault.message) " " (fault.remedy) " " (context.error_code_link(&fault.code)) } }
 }
 
-pub fn meter(used: TimeSpan, limit: TimeSpan) -> Markup {
+pub fn meter(used: TimeSpan, limit: TimeSpan) -> Html {
     let percent = (used.0.saturating_mul(100) / limit.0.max(1)).min(100);
     html! { span.meter.crit[used > limit] { i style={ "width:" (percent) "%" } {} } }
 }
@@ -99,11 +99,11 @@ pub fn optional_duration(span: Option<TimeSpan>) -> String {
 }
 
 /// Enter in a field activates the form's first button. This one keeps that from giving a command.
-pub fn ignore_enter() -> Markup {
+pub fn ignore_enter() -> Html {
     html! { button hidden disabled {} }
 }
 
-pub fn reason_field(value: &str, is_required: bool) -> Markup {
+pub fn reason_field(value: &str, is_required: bool) -> Html {
     html! {
         label.field {
             span { "Reason " small { "for the audit trail" } }
@@ -113,7 +113,7 @@ pub fn reason_field(value: &str, is_required: bool) -> Markup {
 }
 
 /// The field in which an operator accepts data loss. The browser script enables the button when it holds `name`.
-pub fn consent_field(noun: &str, name: &str, is_allowed: bool) -> Markup {
+pub fn consent_field(noun: &str, name: &str, is_allowed: bool) -> Html {
     html! {
         input type="hidden" name=(ACCEPT_FIELD) value="on";
         label.field {
@@ -124,7 +124,7 @@ pub fn consent_field(noun: &str, name: &str, is_allowed: bool) -> Markup {
 }
 
 /// The button that plans the other variant: the one that accepts data loss, or the one that does not.
-pub fn variant_button(accepts_loss: bool) -> Markup {
+pub fn variant_button(accepts_loss: bool) -> Html {
     html! {
         @if accepts_loss { button.button name=(ACCEPT_FIELD) value="" formnovalidate { "Plan without accepting data loss…" } }
         @else { button.button name=(ACCEPT_FIELD) value="on" formnovalidate { "Plan accepting data loss…" } }
@@ -132,7 +132,7 @@ pub fn variant_button(accepts_loss: bool) -> Markup {
 }
 
 /// A menu for the query's field `name`. `options` holds values and their labels.
-pub fn select<'a>(name: &str, query: &PageQuery, options: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
+pub fn select<'a>(name: &str, query: &PageQuery, options: impl IntoIterator<Item = (&'a str, &'a str)>) -> Html {
     let (options, given) = (Vec::from_iter(options), query.get(name));
     html! {
         select name=(name) {
@@ -143,7 +143,7 @@ pub fn select<'a>(name: &str, query: &PageQuery, options: impl IntoIterator<Item
 }
 
 /// Returns the rows that the query's page number selects, and the links to the neighbouring pages.
-pub fn paginate<'a, T>(rows: &'a [T], url: &str, query: &PageQuery) -> (&'a [T], Markup) {
+pub fn paginate<'a, T>(rows: &'a [T], url: &str, query: &PageQuery) -> (&'a [T], Html) {
     let pages = rows.len().div_ceil(ROWS_PER_PAGE).max(1);
     let page = query.get("p").parse().unwrap_or(1).clamp(1, pages);
     let (from, to) = ((page - 1) * ROWS_PER_PAGE, rows.len().min(page * ROWS_PER_PAGE));
@@ -162,7 +162,7 @@ pub fn paginate<'a, T>(rows: &'a [T], url: &str, query: &PageQuery) -> (&'a [T],
 }
 
 /// A collapsed list of events, newest first.
-pub fn history(lines: &[ChangeHistoryEntry], now: Moment, context: &PageRenderContext) -> Markup {
+pub fn history(lines: &[ChangeHistoryEntry], now: Moment, context: &PageRenderContext) -> Html {
     html! {
         @if !lines.is_empty() {
             details.card {

@@ -76,9 +76,7 @@ fn left_by(group: &Group, run: &Run, level: FeatureLevel) -> Option<OwedSteps> {
     let postponed = run.postponed.as_ref().filter(|postponed| postponed.has_returned && run.undo.is_none());
     let first = match run.plan.transfer_stage() {
         // After disaster recovery, an operator may have confirmed another primary.
-        Some(transfer) => {
-            Some(transfer + 1).filter(|_| run.transferred && run.plan.new.as_ref() == Some(&group.primary))?
-        }
+        Some(transfer) => (run.transferred && run.plan.new.as_ref() == Some(&group.primary)).then_some(transfer + 1)?,
         None => postponed.and(Some(run.plan.stages.len()))?,
     };
     let is_postponed = |stage: &PlanStage| {

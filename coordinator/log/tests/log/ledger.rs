@@ -21,7 +21,7 @@ impl RaftApplication for RecordingRaftApplication {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        postcard::to_stdvec(&self.lines).expect("postcard encodes into memory")
+        postcard::to_vec(&self.lines).expect("postcard encodes into memory")
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {

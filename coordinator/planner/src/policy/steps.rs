@@ -178,7 +178,7 @@ impl<'a> StepHalf<'a> {
         let common = StepVariant {
             position,
             other: None,
-            old: Some(scenario.old).filter(|_| *reads_old),
+            old: reads_old.then_some(scenario.old),
             new: scenario.new.filter(|_| *reads_new),
             inputs: json!([scenario.accepted_data_loss, scenario.new.is_some(), values]).to_string(),
         };

@@ -335,7 +335,7 @@ blocks:
           sql: SELECT m.mirroring_role_desc, m.mirroring_partner_name FROM sys.database_mirroring m JOIN sys.databases d ON d.database_id = m.database_id WHERE d.name = @P1 AND m.mirroring_guid IS NOT NULL
           params: ["${mgc}"]
           expect: ${no_rows}
-        refuse: "Run ALTER DATABASE ${mgc} SET PARTNER OFF on ${server}, then start this again"
+        refuse: "Back up ${mgc} on the mirror if it has served, because only it has those writes. Run ALTER DATABASE ${mgc} SET PARTNER OFF on ${server}, then start this again"
   check_shipping_paths:
     params: [server]
     steps:

@@ -3,7 +3,7 @@
 
 use std::{fmt, str::FromStr};
 
-use jiff::{Timestamp, ToSpan, Zoned, civil, tz::TimeZone};
+use jiff::{Timestamp, ToSpan, ZonedDateTime, civil, tz::TimeZone};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +92,7 @@ impl MaintenanceWindow {
         let utc = moment.utc();
         let known = i64::try_from(moment.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let Some(at) = known else { return utc };
-        let local = at.to_zoned(self.time_zone.zone()).strftime("%Y-%m-%d %H:%M").to_string();
+        let local = at.to_zoned_datetime(self.time_zone.zone()).strftime("%Y-%m-%d %H:%M").to_string();
         let Some((date, time)) = local.split_once(' ') else { return utc };
         match utc.starts_with(date) {
             true if utc.contains(&format!(" {time} ")) => utc,
@@ -109,7 +109,7 @@ impl MaintenanceWindow {
         let today = i64::try_from(moment.0)
             .ok()
             .and_then(|ms| Timestamp::from_millisecond(ms).ok())
-            .map(|now| now.to_zoned(zone.clone()).date());
+            .map(|now| now.to_zoned_datetime(zone.clone()).date());
         (-1..days).filter_map(move |offset| {
             let date = today?.checked_add(offset.days()).ok()?;
             if !self.days.iter().any(|day| day.weekday() == date.weekday()) {
@@ -124,7 +124,7 @@ impl MaintenanceWindow {
 
 fn moment_of(date: civil::Date, time: TimeOfDay, zone: &TimeZone) -> Option<Moment> {
     let local = date.at(time.hour, time.minute, 0, 0);
-    let zoned: Zoned = zone.to_ambiguous_zoned(local).compatible().ok()?;
+    let zoned: ZonedDateTime = zone.to_ambiguous_zoned_datetime(local).compatible().ok()?;
     u64::try_from(zoned.timestamp().as_millisecond()).ok().map(Moment)
 }
 

@@ -26,7 +26,10 @@ pub fn format_time(moment: Moment, zone: &TimeZone) -> String {
 
 fn format_in_zone(moment: Moment, zone: &TimeZone, format: &str) -> String {
     let known = i64::try_from(moment.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    known.map_or_else(|| format!("{} ms", moment.0), |at| at.to_zoned(zone.clone()).strftime(format).to_string())
+    known.map_or_else(
+        || format!("{} ms", moment.0),
+        |at| at.to_zoned_datetime(zone.clone()).strftime(format).to_string(),
+    )
 }
 
 /// Formats a duration as `0.3s`, `12.4s`, `1:23` or `1:02:03`.

@@ -111,7 +111,7 @@ impl HttpProxy {
     /// Whether requests to `target` go through the proxy. Names are not resolved, so a network in `no_proxy` matches
     /// only URLs that contain an IP address.
     pub fn is_used_for(&self, target: &HostPort) -> bool {
-        let matcher = Matcher::builder().all(self.address.0.to_string()).no(self.no_proxy.0.join(",")).build();
+        let matcher = Matcher::builder().all(self.address.0.to_string()).no(self.no_proxy.0.join(",")).build_lossy();
         format!("http://{target}").parse::<Uri>().ok().is_none_or(|uri| matcher.intercept(&uri).is_some())
     }
 

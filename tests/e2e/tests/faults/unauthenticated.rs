@@ -38,7 +38,13 @@ fn anonymous(world: &TestInstallation) -> Arc<rustls::ClientConfig> {
     for certificate in CertificateDer::pem_file_iter(&ca).expect("a file") {
         roots.add(certificate.expect("a certificate")).expect("a root");
     }
-    Arc::new(rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+    Arc::new(
+        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_root_certificates(roots)
+            .with_no_client_auth(),
+    )
 }
 
 /// Opens the connections without sending anything.

@@ -29,7 +29,11 @@ fn client_without_valid_certificate_is_rejected() {
     for certificate in CertificateDer::pem_file_iter(&ca).expect("a file") {
         roots.add(certificate.expect("a certificate")).expect("a root");
     }
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     let address = world.cluster.coordinator_address(0);
     let name = ServerName::IpAddress(address.ip().into());
     let mut session = rustls::ClientConnection::new(Arc::new(config), name).expect("a client");

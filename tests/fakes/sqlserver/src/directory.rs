@@ -7,6 +7,7 @@
 
 use crate::world::{InstanceProcessState, ProcessStates, SimulationState};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
@@ -18,9 +19,9 @@ pub enum SimulationStateError {
     #[error("cannot {operation} {}: {source}", path.display())]
     File { operation: &'static str, path: PathBuf, source: io::Error },
     #[error("{} does not contain valid simulator state: {source}", path.display())]
-    Unreadable { path: PathBuf, source: postcard::Error },
+    Unreadable { path: PathBuf, source: postcard::DeserializerError<postcard::UnexpectedEnd, Infallible> },
     #[error("cannot serialize the simulator state for {}: {source}", path.display())]
-    Unwritable { path: PathBuf, source: postcard::Error },
+    Unwritable { path: PathBuf, source: postcard::SerializerError<Infallible, Infallible> },
     #[error("{} was written by a different simulator version", path.display())]
     Version { path: PathBuf },
     #[error("{} already contains simulator state", path.display())]
@@ -147,7 +148,7 @@ impl SimulationStateDirectory {
     /// There is no fsync, because the state has to survive only process crashes.
     pub fn update(&self, before: &[u8], world: &SimulationState) -> Result<Vec<u8>, SimulationStateError> {
         let path = self.file("world");
-        let bytes = match postcard::to_stdvec(world) {
+        let bytes = match postcard::to_vec(world) {
             Ok(bytes) => bytes,
             Err(source) => return Err(SimulationStateError::Unwritable { path, source }),
         };

@@ -172,8 +172,8 @@ pub fn to_display_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
 /// Detects UTF-16 text that has no byte order mark. In UTF-16, every second byte of an ASCII character is zero, and
 /// most texts have at least ASCII line endings. Other files have no zero bytes, or have them at arbitrary positions.
 fn is_utf16_without_bom(bytes: &[u8]) -> bool {
-    let pairs = || bytes.chunks_exact(2).take(UTF16_SAMPLE_PAIRS);
-    let count = |is: &dyn Fn(&[u8]) -> bool| pairs().filter(|pair| is(pair)).count();
+    let pairs = || bytes.as_chunks::<2>().0.iter().take(UTF16_SAMPLE_PAIRS);
+    let count = |is: &dyn Fn(&[u8]) -> bool| pairs().filter(|pair| is(*pair)).count();
     [(0, 1), (1, 0)].into_iter().any(|(high, low)| {
         let zeros = count(&|pair| pair[high] == 0);
         let line_ends = count(&|pair| pair[high] == 0 && pair[low] == b'\n');

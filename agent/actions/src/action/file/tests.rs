@@ -461,7 +461,7 @@ async fn child_process_rewrites_file_until_killed() {
     let Ok(path) = std::env::var(CHILD_PATH_VARIABLE) else { return };
     let fixture = ActionTestFixture::new();
     let write = |byte: u8| action("file.template", json!({ "path": path, "content": content(byte) }));
-    for step in 0.. {
+    for step in 0..u64::MAX {
         let byte = if step % 2 == 0 { b'a' } else { b'b' };
         write(byte).act(&fixture.context(&step.to_string(), TIMEOUT)).await.unwrap();
     }
@@ -497,7 +497,7 @@ async fn sigkill_during_write_leaves_complete_old_or_new_file() {
         child.kill().unwrap();
         assert_eq!(child.wait().unwrap().signal(), Some(9), "the child exited before it was killed");
         let now = std::fs::read_to_string(&path).unwrap();
-        let which = [b'a', b'b'].into_iter().position(|byte| now == content(byte));
+        let which = b"ab".iter().copied().position(|byte| now == content(byte));
         observed[which.unwrap_or_else(|| panic!("round {round}: partial file of {} bytes", now.len()))] += 1;
         assert_eq!(Path::new(&path).metadata().unwrap().mode() & 0o7777, 0o604);
         assert_eq!(note_xattr(&path).is_some(), has_note, "round {round}: its attribute is gone");

@@ -77,7 +77,7 @@ async fn choose_options(
         true => (follows && own.as_ref() == Some(&wanted)) || state.replica.is_none() || state.has_backlog(),
         false => follows && own.as_ref() == Some(&wanted) && state.is_replicating(),
     };
-    Ok(Some(wanted).filter(|_| !is_done))
+    Ok((!is_done).then_some(wanted))
 }
 
 async fn check_history(params: &MySqlFollowParams, client: Client<'_>, state: &MySqlState) -> Result<(), Fault> {

@@ -8,7 +8,7 @@ use rtnetlink::{
     Handle,
     packet_route::{
         AddressFamily,
-        address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo},
+        address::{AddressAttribute, AddressCacheInfo, AddressHeaderFlags, AddressMessage, AddressScope},
         link::{LinkAttribute, LinkFlags, LinkLayerType, LinkMessage},
     },
 };
@@ -18,12 +18,12 @@ use super::{InterfaceAddress, MacAddress, NetworkInterface};
 const INFINITE_LIFETIME: u32 = u32::MAX;
 
 pub fn list_addresses() -> io::Result<Vec<InterfaceAddress>> {
-    let messages: Vec<_> = request(|handle| handle.address().get().execute().try_collect())?;
+    let messages: Vec<_> = request(|handle| handle.address().dump().execute().try_collect())?;
     Ok(messages.iter().filter_map(parse_address).collect())
 }
 
 pub fn list_interfaces() -> io::Result<Vec<NetworkInterface>> {
-    let messages: Vec<_> = request(|handle| handle.link().get().execute().try_collect())?;
+    let messages: Vec<_> = request(|handle| handle.link().dump().execute().try_collect())?;
     Ok(messages.iter().filter_map(parse_interface).collect())
 }
 
@@ -32,12 +32,12 @@ pub fn list_interfaces() -> io::Result<Vec<NetworkInterface>> {
 /// The address is marked as deprecated. Otherwise the kernel would choose an IPv6 address as the source of outgoing
 /// connections, including the agent's own, and they would break when the address moves.
 pub fn add_address(interface_index: u32, address: CidrAddress) -> io::Result<()> {
-    let mut lifetimes = CacheInfo::default();
+    let mut lifetimes = AddressCacheInfo::default();
     (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, INFINITE_LIFETIME);
     request(|handle| {
-        let mut add = handle.address().add(interface_index, address.ip, address.prefix_len);
+        let mut add = handle.address().add_ip(interface_index, address.ip, address.prefix_len);
         add.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetimes));
-        add.message_mut().header.flags.set(AddressHeaderFlags::Nodad, address.ip.is_ipv6());
+        add.message_mut().header.flags.set(AddressHeaderFlags::NoDad, address.ip.is_ipv6());
         add.execute()
     })
 }
@@ -66,7 +66,7 @@ pub fn promote_secondaries(interface_index: u32) -> io::Result<()> {
 
 /// Enables the loopback interface of the calling thread's new network namespace, in which it always has index 1.
 pub fn enable_loopback() -> io::Result<()> {
-    request(|handle| handle.link().set(rtnetlink::LinkUnspec::new_with_index(1).up().build()).execute())
+    request(|handle| handle.link().set(rtnetlink::LinkUnspec::new_with_ifindex(1).up().build()).execute())
 }
 
 /// Sends one request on a new connection, and waits for the whole response.
@@ -79,7 +79,7 @@ where
         tokio::select! {
             // Check the connection first, so that a truncated list is never taken for a complete one.
             biased;
-            () = connection => Err(io::Error::other("the netlink connection was closed")),
+            ended = connection => Err(ended.map_or_else(io::Error::other, |()| io::Error::other("the netlink connection was closed"))),
             response = send(&handle) => response.map_err(|error| match error {
                 rtnetlink::Error::NetlinkError(refusal) => refusal.to_io(),
                 error => io::Error::other(error),
@@ -105,7 +105,7 @@ fn parse_address(message: &AddressMessage) -> Option<InterfaceAddress> {
         is_global: header.scope == AddressScope::Universe,
         is_secondary: header.flags.contains(AddressHeaderFlags::Secondary),
         is_virtual: header.flags.contains(AddressHeaderFlags::Permanent | AddressHeaderFlags::Deprecated),
-        is_disabled: header.flags.contains(AddressHeaderFlags::Dadfailed),
+        is_disabled: header.flags.contains(AddressHeaderFlags::DadFailed),
     })
 }
 
@@ -119,7 +119,7 @@ fn parse_interface(message: &LinkMessage) -> Option<NetworkInterface> {
         }
     }
     let header = &message.header;
-    let uses_arp = header.link_layer_type == LinkLayerType::Ether && !header.flags.contains(LinkFlags::Noarp);
+    let uses_arp = header.link_layer_type == LinkLayerType::Ether && !header.flags.contains(LinkFlags::NoArp);
     Some(NetworkInterface {
         index: header.index,
         name: name?,

@@ -74,7 +74,8 @@ pub fn parse_response(datagram: &[u8], instance: &str) -> Result<u16, String> {
     };
     let text = String::from_utf8_lossy(text);
     let fields: Vec<&str> = text.split(';').collect();
-    let value = |key: &str| fields.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(key)).map(|pair| pair[1]);
+    let value =
+        |key: &str| fields.as_chunks::<2>().0.iter().find(|pair| pair[0].eq_ignore_ascii_case(key)).map(|pair| pair[1]);
     let name = value("InstanceName").unwrap_or_default();
     if !name.eq_ignore_ascii_case(instance) {
         return Err(format!("the response describes the instance {name:?}"));

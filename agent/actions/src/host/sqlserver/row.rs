@@ -215,7 +215,7 @@ fn with_offset(at: &tiberius::time::DateTimeOffset) -> Result<String, String> {
     let nanoseconds = nanoseconds(utc.time().increments(), utc.time().scale())?;
     let civil = date_from_days(i64::from(utc.date().days()))?.to_datetime(time_from_nanoseconds(nanoseconds)?);
     let zone = jiff::tz::Offset::from_seconds(i32::from(at.offset()) * 60).map_err(|error| error.to_string())?;
-    let moment = civil.to_zoned(jiff::tz::TimeZone::UTC).map_err(|error| error.to_string())?;
+    let moment = civil.to_zoned_datetime(jiff::tz::TimeZone::UTC).map_err(|error| error.to_string())?;
     Ok(moment.timestamp().display_with_offset(zone).to_string())
 }
 

@@ -10,7 +10,7 @@ use baton_model::{
 };
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::PlanRequest;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     format,
@@ -30,7 +30,7 @@ fn main_runbook(view: &GroupView, kind: RunbookKind) -> Option<&RunbookView> {
     own.iter().find(|runbook| Some(&runbook.name) == forecast).or_else(|| own.iter().find(usual)).copied()
 }
 
-pub fn render_moves(view: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render_moves(view: &GroupView, context: &PageRenderContext) -> Html {
     html! {
         @if let Some(runbook) = main_runbook(view, RunbookKind::Planned) {
             section.card {
@@ -56,7 +56,7 @@ fn describe_data_loss(view: &GroupView, runbook: &RunbookView) -> &'static str {
     if forecast.is_some_and(|own| own.data_loss == Some(DataLoss::None)) { "No data loss" } else { "Can lose data" }
 }
 
-pub fn render_forecast(view: &GroupView) -> Markup {
+pub fn render_forecast(view: &GroupView) -> Html {
     let status = |outcome: &ForecastOutcome| match (outcome.recovery, outcome.data_loss) {
         (Recovery::None, _) => Status::critical("Stays down"),
         (recovery, Some(DataLoss::None)) => Status::ok(format::capitalize(recovery.as_str())),
@@ -78,7 +78,7 @@ pub fn render_forecast(view: &GroupView) -> Markup {
 }
 
 /// Says whether the state of the primary calls for a forced failover.
-pub fn render_primary_warning(view: &GroupView) -> Markup {
+pub fn render_primary_warning(view: &GroupView) -> Html {
     let (primary, status) = (&view.primary, health::service(view));
     html! {
         @if health::is_primary_healthy(view) { b { "The primary " (primary) " is healthy." } " Use a switchover. " }
@@ -89,7 +89,7 @@ pub fn render_primary_warning(view: &GroupView) -> Markup {
 }
 
 /// The form of a main runbook leaves the optional inputs to the plan page.
-fn render_form(group: &GroupView, runbook: &RunbookView, is_main: bool, context: &PageRenderContext) -> Markup {
+fn render_form(group: &GroupView, runbook: &RunbookView, is_main: bool, context: &PageRenderContext) -> Html {
     let request =
         PlanRequest { group: group.name.to_string(), runbook: runbook.name.to_string(), ..PlanRequest::default() };
     let form = RunbookForm { group, runbook, request: &request, prefix: "" };
@@ -107,7 +107,7 @@ fn render_form(group: &GroupView, runbook: &RunbookView, is_main: bool, context:
     }
 }
 
-fn render_readiness(runbook: &RunbookView, view: &GroupView, context: &PageRenderContext) -> Markup {
+fn render_readiness(runbook: &RunbookView, view: &GroupView, context: &PageRenderContext) -> Html {
     html! {
         @if let Some(outage) = runbook.practised.as_ref().and_then(|last| last.outage) {
             small { "Last run: " (format::downtime(outage.max_duration(view.now))) " of downtime" }
@@ -138,7 +138,7 @@ fn render_readiness(runbook: &RunbookView, view: &GroupView, context: &PageRende
     }
 }
 
-pub fn render_other_runbooks(view: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render_other_runbooks(view: &GroupView, context: &PageRenderContext) -> Html {
     let is_main = |runbook: &RunbookView| {
         runbook.kind != RunbookKind::Maintenance
             && main_runbook(view, runbook.kind).is_some_and(|main| main.name == runbook.name)
@@ -162,7 +162,7 @@ pub fn render_other_runbooks(view: &GroupView, context: &PageRenderContext) -> M
     }
 }
 
-pub fn render_protection(view: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render_protection(view: &GroupView, context: &PageRenderContext) -> Html {
     let is_open = |run: &RunId| view.open_run.as_ref().is_some_and(|open| open.id == *run);
     let automatic = match &view.automatic {
         Some(own) if own.paused.is_some() => Status::warning("Paused"),
@@ -200,7 +200,7 @@ pub fn render_protection(view: &GroupView, context: &PageRenderContext) -> Marku
     }
 }
 
-fn render_commands(view: &GroupView, context: &PageRenderContext) -> Markup {
+fn render_commands(view: &GroupView, context: &PageRenderContext) -> Html {
     let (commands, denial) =
         (Vec::from_iter(GroupCommand::offered(view)), context.denial(OperatorRole::Operator, None));
     html! {

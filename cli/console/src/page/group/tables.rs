@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use baton_model::view::{GroupView, MemberView};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     diagram::sparkline,
@@ -15,7 +15,7 @@ use crate::{
 /// The hosts page lists the others.
 const HOSTS_MAX: usize = 12;
 
-pub fn render_members(view: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render_members(view: &GroupView, context: &PageRenderContext) -> Html {
     html! {
         section.card {
             header { h2 { "Members" } span.count { (view.members.len()) } }
@@ -32,7 +32,7 @@ pub fn render_members(view: &GroupView, context: &PageRenderContext) -> Markup {
     }
 }
 
-fn render_member(member: &MemberView, view: &GroupView, context: &PageRenderContext) -> Markup {
+fn render_member(member: &MemberView, view: &GroupView, context: &PageRenderContext) -> Html {
     let (link, readiness) = (ReplicationLink::to(member, view), health::standby(member));
     html! {
         tr id={ "member-" (member.name) } {
@@ -63,7 +63,7 @@ fn render_member(member: &MemberView, view: &GroupView, context: &PageRenderCont
     }
 }
 
-pub fn render_hosts(view: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render_hosts(view: &GroupView, context: &PageRenderContext) -> Html {
     let failed = view.components.iter().filter(|own| health::component(own).tone == Tone::Critical);
     let failed: BTreeSet<_> = failed.map(|own| &own.host).collect();
     let mut hosts: Vec<_> = view.hosts().into_values().collect();
@@ -90,7 +90,7 @@ pub fn render_hosts(view: &GroupView, context: &PageRenderContext) -> Markup {
     }
 }
 
-pub fn render_drift(view: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render_drift(view: &GroupView, context: &PageRenderContext) -> Html {
     html! {
         @if !view.alike.is_empty() {
             section.card {
@@ -110,7 +110,7 @@ pub fn render_drift(view: &GroupView, context: &PageRenderContext) -> Markup {
     }
 }
 
-pub fn render_interventions(view: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render_interventions(view: &GroupView, context: &PageRenderContext) -> Html {
     html! {
         @if !view.alerts.is_empty() {
             details.card open[view.alerts.iter().any(|own| own.failed)] {

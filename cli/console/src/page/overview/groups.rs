@@ -7,7 +7,7 @@ use baton_model::{
     replication::ReplicationState,
     view::{GroupView, MemberView, SystemStatusView},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     diagram::sparkline,
@@ -70,7 +70,7 @@ pub fn groups_by_severity(view: &SystemStatusView) -> Vec<(&GroupView, Option<&A
     groups
 }
 
-pub fn render(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
+pub fn render(view: &SystemStatusView, context: &PageRenderContext) -> Html {
     if view.groups.is_empty() {
         return html! { p.card.empty { "There are no groups yet. Create one with \"baton apply GROUP-FILE\"." } };
     }
@@ -103,7 +103,7 @@ pub fn render(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
     }
 }
 
-fn render_row(group: &GroupView, columns: &[MemberColumn], context: &PageRenderContext) -> Markup {
+fn render_row(group: &GroupView, columns: &[MemberColumn], context: &PageRenderContext) -> Html {
     let (readiness, detail) = health::readiness(group);
     let lags = health::standbys(group).filter_map(|member| Some((member.replication.as_ref()?.status.lag?, member)));
     let most_current = lags.min_by_key(|(lag, member)| (health::standby(member).tone, *lag));
@@ -134,7 +134,7 @@ fn render_row(group: &GroupView, columns: &[MemberColumn], context: &PageRenderC
     }
 }
 
-pub fn render_member(member: &MemberView, group: &GroupView) -> Markup {
+pub fn render_member(member: &MemberView, group: &GroupView) -> Html {
     let status = match (health::role(member, group), health::standby(member)) {
         (role, _) if role.icon == Icon::Primary => role,
         (role, Status { tone: Tone::Ok, .. } | Status { icon: Icon::Standby, .. }) => role,
@@ -144,7 +144,7 @@ pub fn render_member(member: &MemberView, group: &GroupView) -> Markup {
 }
 
 /// Draws an arrow beside each standby in the column opposite the primary.
-fn render_links(group: &GroupView, columns: &[MemberColumn]) -> Markup {
+fn render_links(group: &GroupView, columns: &[MemberColumn]) -> Html {
     let points_right = columns[0].members(group).iter().any(|member| member.primary);
     html! {
         @for member in columns[usize::from(points_right)].members(group) {

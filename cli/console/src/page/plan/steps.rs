@@ -4,11 +4,11 @@ use baton_model::{
     plan::StepOperation,
     view::{PlanStepText, PlanView, TextColor},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{page::widgets, status::Status};
 
-pub fn render(view: &PlanView) -> Markup {
+pub fn render(view: &PlanView) -> Html {
     let steps = view.text().steps;
     html! {
         section.card {

@@ -5,7 +5,7 @@ use baton_model::{
     view::{GroupView, RunPhaseView, RunSummary, RunView},
 };
 use jiff::tz::TimeZone;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::format;
 
@@ -14,7 +14,7 @@ const LATER_RUNS_MAX: usize = 20;
 const SETTLING_TIME: TimeSpan = TimeSpan::from_secs(60);
 
 /// `runs` are the group's runs, in any order.
-pub(super) fn render(failover: &RunView, group: &GroupView, runs: &[RunSummary], zone: &TimeZone) -> Markup {
+pub(super) fn render(failover: &RunView, group: &GroupView, runs: &[RunSummary], zone: &TimeZone) -> Html {
     let later = find_later_runs(failover, group, runs);
     let mut events = list_failover_events(failover);
     events.extend(later.iter().take(LATER_RUNS_MAX).map(|run| (run.started.when, describe_run(run))));

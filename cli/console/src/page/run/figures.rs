@@ -6,11 +6,11 @@ use baton_model::{
     view::StepDisplayState,
 };
 use jiff::tz::TimeZone;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{format, page::widgets, run_facts::RunFacts};
 
-pub fn render(facts: &RunFacts, zone: &TimeZone) -> Markup {
+pub fn render(facts: &RunFacts, zone: &TimeZone) -> Html {
     let run = facts.run;
     let steps = run.steps.iter().filter(|step| !step.undo && step.state != StepDisplayState::Skipped);
     let count = |state| steps.clone().filter(|step| step.state == state).count();
@@ -51,7 +51,7 @@ pub fn render(facts: &RunFacts, zone: &TimeZone) -> Markup {
     }
 }
 
-pub fn render_downtime(facts: &RunFacts) -> Markup {
+pub fn render_downtime(facts: &RunFacts) -> Html {
     let run = facts.run;
     let Some(outage) = run.outage else {
         let reason =
@@ -81,7 +81,7 @@ pub fn render_downtime(facts: &RunFacts) -> Markup {
 }
 
 /// The loss of transactions that the old primary committed.
-pub fn render_data_loss(facts: &RunFacts) -> Markup {
+pub fn render_data_loss(facts: &RunFacts) -> Html {
     let lost = ended_run::loss(facts.run.summary.kind, facts.run.verifies_no_loss, facts.run.accepted_loss.as_ref());
     html! {
         @match lost {

@@ -9,7 +9,7 @@ use baton_model::{
         describe_stdin,
     },
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     format,
@@ -48,10 +48,10 @@ impl<'a> Selection<'a> {
         Self { facts, query, step, task, tasks }
     }
 
-    pub fn render(&self, context: &PageRenderContext) -> Markup {
+    pub fn render(&self, context: &PageRenderContext) -> Html {
         let (run, summary) = (self.facts.run, &self.facts.run.summary);
         if self.step.is_none() && summary.has_succeeded() {
-            return Markup::default();
+            return Html::default();
         }
         let status = self.step.map_or_else(|| Status::of_run(summary), Status::of_step);
         // The run's own reason would repeat the cause that a step shows.
@@ -92,7 +92,7 @@ impl<'a> Selection<'a> {
         }
     }
 
-    fn render_task_list(&self, step: &StepView, context: &PageRenderContext) -> Markup {
+    fn render_task_list(&self, step: &StepView, context: &PageRenderContext) -> Html {
         let (url, query) = (context.run_url(&self.facts.run.summary.id), self.query.clone().with("step", &step.id));
         let (tasks, pages) = widgets::paginate(&self.tasks, &url, &query);
         html! {
@@ -111,7 +111,7 @@ impl<'a> Selection<'a> {
     }
 }
 
-fn render_task(run: &RunView, step: &StepView, task: &TaskView, context: &PageRenderContext) -> Markup {
+fn render_task(run: &RunView, step: &StepView, task: &TaskView, context: &PageRenderContext) -> Html {
     let text = if task.output.tail.is_empty() { &task.output.head } else { &task.output.tail };
     let lines: Vec<&str> = text.trim_end().lines().collect();
     let shown = &lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..];
@@ -157,7 +157,7 @@ fn has_step_level_wait(view: &RunView) -> bool {
     view.summary.phase == RunPhaseView::Running && view.steps.iter().any(waits)
 }
 
-fn render_waits(view: &RunView, context: &PageRenderContext) -> Markup {
+fn render_waits(view: &RunView, context: &PageRenderContext) -> Html {
     html! {
         @for wait in view.describe_waits(view.now, &context.zone) {
             p.muted[wait.is_detail] {

@@ -2,7 +2,7 @@
 
 use baton_encoding::join_truncated;
 use baton_model::view::{StepDisplayState, StepView};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     format,
@@ -12,7 +12,7 @@ use crate::{
     status::{Icon, Status, Tone},
 };
 
-pub fn render(facts: &RunFacts, selected: Option<&StepView>, context: &PageRenderContext) -> Markup {
+pub fn render(facts: &RunFacts, selected: Option<&StepView>, context: &PageRenderContext) -> Html {
     let all = &facts.run.steps;
     let (planned, undo) = all.split_at(all.iter().position(|step| step.undo).unwrap_or(all.len()));
     let (before, after) =
@@ -58,7 +58,7 @@ pub fn render(facts: &RunFacts, selected: Option<&StepView>, context: &PageRende
     }
 }
 
-fn render_step(step: &StepView, is_selected: bool, facts: &RunFacts, context: &PageRenderContext) -> Markup {
+fn render_step(step: &StepView, is_selected: bool, facts: &RunFacts, context: &PageRenderContext) -> Html {
     let status = match Status::of_step(step) {
         Status { tone: Tone::Ok, label, .. } if facts.is_transfer(step) => {
             Status::new(Tone::Info, Icon::Transfer, label)

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use baton_model::view::{GroupView, site_move_kind};
 use baton_platform::identity::OperatorRole;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::SitePlanPage;
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The whole page is one form, so a start submits the options as the operator sees them.
-pub fn render_form(page: &SitePlanPage, content: Markup, context: &PageRenderContext) -> Markup {
+pub fn render_form(page: &SitePlanPage, content: Html, context: &PageRenderContext) -> Html {
     // Without a plan, the options that led to the error would lead to it again.
     let open = page.selected.map(|group| format!("{}:", group.name));
     let is_kept = |name: &str| match page.plan {
@@ -34,7 +34,7 @@ pub fn render_form(page: &SitePlanPage, content: Markup, context: &PageRenderCon
     }
 }
 
-pub fn render_sites(page: &SitePlanPage) -> Markup {
+pub fn render_sites(page: &SitePlanPage) -> Html {
     let mut sites = Vec::from_iter(overview::sites(&page.status.groups));
     sites.sort_by_key(|(_, primaries)| Reverse(*primaries));
     let options = sites.iter().map(|(site, _)| (*site, *site));
@@ -54,7 +54,7 @@ pub fn render_sites(page: &SitePlanPage) -> Markup {
     }
 }
 
-pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView) -> Markup {
+pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView) -> Html {
     let (query, prefix, default) = (&shown.query, format!("{}:", group.name), site_move_kind(shown.view.forced));
     let request = group_request(query, group.name.as_str());
     let chosen = if request.runbook.is_empty() { default } else { &request.runbook };
@@ -80,7 +80,7 @@ pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView) -> Mar
     }
 }
 
-pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> Markup {
+pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> Html {
     let (view, accepts) = (&shown.view, shown.request.accept_data_loss);
     let denial =
         context.denial(OperatorRole::Operator, view.groups.iter().find_map(|group| group.preview.refused.as_ref()));

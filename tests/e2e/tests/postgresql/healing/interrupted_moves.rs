@@ -329,6 +329,6 @@ mod long {
 
     #[test]
     fn self_healing_group_survives_loss_of_old_primary_during_switchover() {
-        SELF_HEALING.interrupt_at(Position::Step(1), OLD);
+        SELF_HEALING.interrupt_at(Position::Step(3), OLD);
     }
 }

@@ -87,6 +87,6 @@ impl<'a> ByteCursor<'a> {
 /// Decodes little-endian UTF-16. Invalid sequences become the replacement character, and a trailing odd byte is
 /// ignored.
 pub fn utf16(bytes: &[u8]) -> String {
-    let units = bytes.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]]));
+    let units = bytes.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair));
     char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
 }

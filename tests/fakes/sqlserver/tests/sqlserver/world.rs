@@ -89,7 +89,7 @@ fn compacted_transaction_log_can_be_serialized_and_merged() {
             log.compact(Lsn(0));
         }
     }
-    let bytes = postcard::to_stdvec(&log).expect("written");
+    let bytes = postcard::to_vec(&log).expect("written");
     let mut read: TransactionLog = postcard::from_bytes(&bytes).expect("read");
     read.share(&log);
     assert_eq!(read, log);
@@ -99,7 +99,7 @@ fn compacted_transaction_log_can_be_serialized_and_merged() {
     later.forks[0].records = records.filter(|record| record.time % 3 == 0).cloned().collect();
     later.merge(&log.forks);
     assert_eq!(later, log);
-    assert_eq!(postcard::to_stdvec(&read).expect("written"), bytes);
+    assert_eq!(postcard::to_vec(&read).expect("written"), bytes);
 }
 
 #[test]

@@ -66,7 +66,7 @@ fn convert(text: &str, value: &Value<'_>, depth: usize) -> Result<DocumentNode, 
         Value::Object(object) => {
             for property in &object.properties {
                 let child = convert(text, &property.value, depth + 1)?;
-                let entry = property.range.start..child.value.end;
+                let entry = property.start()..child.value.end;
                 children.push(DocumentNode { name: property.name.as_str().to_owned(), entry, ..child });
             }
             DocumentNode::new(NodeKind::Mapping, "")

@@ -79,7 +79,7 @@ pub fn check_synchronization(
     let catalog = state.primary().unwrap_or(replica);
     let names = database_names(state, catalog)?;
     let asynchronous = [
-        Some(catalog.name.as_str()).filter(|_| catalog.role == AvailabilityReplicaRole::Primary),
+        (catalog.role == AvailabilityReplicaRole::Primary).then_some(catalog.name.as_str()),
         Some(replica.name.as_str()),
     ]
     .into_iter()

@@ -71,7 +71,9 @@ impl SlonyLogEntry {
             return Err(format!("expected column/value pairs, found {} arguments", self.arguments.len()));
         }
         self.arguments
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|pair| {
                 pair[0]
                     .as_deref()

@@ -136,7 +136,7 @@ impl ProgramOutputDecoder {
             if all.len() % 2 == 1 {
                 self.rest.extend(all.pop());
             }
-            let units: Vec<u16> = all.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]])).collect();
+            let units: Vec<u16> = all.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair)).collect();
             return Cow::Owned(String::from_utf16_lossy(&units).replace('\u{feff}', "").into_bytes());
         }
         match std::str::from_utf8(&all) {

@@ -55,7 +55,7 @@ impl SystemdManager {
         };
         // Leave out a wrapper unit that is shared with other failover groups. It must be able to start even if this
         // group's service may not run here. The start permit is checked by this group's `PartOf` units instead.
-        let own = Some(own).filter(|_| !is_shared);
+        let own = (!is_shared).then_some(own);
         let units: Vec<String> = own.into_iter().chain(parts.into_iter().map(|part| part.unit)).collect();
         let mut startups = Vec::new();
         for name in &units {

@@ -85,7 +85,7 @@ impl SqlBackupFile {
     }
 
     pub fn write(&self, device: &str) -> Result<(), SqlError> {
-        let body = postcard::to_stdvec(self).map_err(|error| SqlError::new(3202, &[device, &error.to_string()]))?;
+        let body = postcard::to_vec(self).map_err(|error| SqlError::new(3202, &[device, &error.to_string()]))?;
         let mut contents = format!("{MAGIC} {:016x}\n", checksum(&body)).into_bytes();
         contents.extend(body);
         let temp_path = disk::local_path(&format!("{device}.writing"));

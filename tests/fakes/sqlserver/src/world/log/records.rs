@@ -30,7 +30,7 @@ struct LogRecordChunk {
 
 impl LogRecordChunk {
     fn of(records: Vec<TransactionLogRecord>) -> LogRecordChunk {
-        let bytes = postcard::to_stdvec(&records).expect("encoding records into memory cannot fail");
+        let bytes = postcard::to_vec(&records).expect("encoding records into memory cannot fail");
         LogRecordChunk { bytes, records: OnceLock::from(records) }
     }
 
