@@ -25,8 +25,8 @@ struct SqlServerProcess(Child);
 
 impl SqlServerProcess {
     fn start(directory: &Path, name: &str) -> Self {
-        let here = std::env::current_exe().expect("this program");
-        let program = here.parent().and_then(Path::parent).expect("a target directory").join("baton-sqlserver");
+        let program =
+            baton_lab::horizon::find_lab_binary().expect("baton-lab is built").with_file_name("baton-sqlserver");
         let mut command = Command::new(&program);
         command.arg("--directory").arg(directory).args(["--instance", name]).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{}: {error}", program.display()));

@@ -49,13 +49,13 @@ pub struct BatonBinaries {
 }
 
 /// Where to look for Baton's and the lab's programs: in `BATON_TEST_PROGRAMS` if it is set. Otherwise next to the
-/// current executable, or in its parent directory for a test binary.
+/// current executable, or in a directory above it: cargo keeps test binaries below the programs.
 pub(crate) fn program_directories() -> Result<Vec<PathBuf>> {
     if let Some(directory) = std::env::var_os("BATON_TEST_PROGRAMS") {
         return Ok(vec![directory.into()]);
     }
     let current_exe = std::env::current_exe().context("cannot find the current executable")?;
-    Ok(current_exe.ancestors().skip(1).take(2).map(Path::to_owned).collect())
+    Ok(current_exe.ancestors().skip(1).map(Path::to_owned).collect())
 }
 
 impl BatonBinaries {
