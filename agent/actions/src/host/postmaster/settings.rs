@@ -23,8 +23,12 @@ const RECOVERY_TARGET_SETTINGS: [&str; 5] =
 /// PostgreSQL's own limit for nested includes.
 const INCLUDE_DEPTH_MAX: usize = 10;
 
-/// Ends each line of [`LocalPgServer::add_temporary_setting`]. `client_gate/keeper.sql` looks for it too.
+/// Ends each line of [`LocalPgServer::add_temporary_setting`].
 const TEMPORARY_SUFFIX: &str = " # Baton removes this line after the start";
+
+/// Follows such a line and names its setting, because `ALTER SYSTEM` drops comments. `client_gate/keeper.sql` looks for
+/// it too.
+const TEMPORARY_MARKER: &str = "baton.temporary";
 
 /// A lock for each [`AUTO_CONF_FILE`]. The agent's fencing edits it too, and must not undo a task's change.
 static EDIT_LOCKS: Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
@@ -78,6 +82,22 @@ pub(super) fn without_settings(text: &str, names: &[&str]) -> String {
         names.contains(&key)
     };
     text.lines().filter(|line| !is_ours(line)).flat_map(|line| [line, "\n"]).collect()
+}
+
+fn with_temporary_setting(text: &str, name: &str, value: &str) -> String {
+    let (text, value) = (without_settings(text, &[]), quoted(value));
+    format!("{text}{name} = {value}{TEMPORARY_SUFFIX}\n{TEMPORARY_MARKER} = '{name}'\n")
+}
+
+fn without_temporary_settings(text: &str) -> String {
+    let mut kept: Vec<&str> = Vec::new();
+    for line in text.split_inclusive('\n') {
+        match value_of(line, TEMPORARY_MARKER) {
+            Some(name) => drop(kept.pop_if(|previous| value_of(previous, &name).is_some())),
+            None => kept.push(line),
+        }
+    }
+    kept.into_iter().filter(|line| !line.trim_end().ends_with(TEMPORARY_SUFFIX)).collect()
 }
 
 /// Returns a configuration file with its includes in place. An unreadable file counts as empty: the server reports it.
@@ -139,14 +159,11 @@ impl LocalPgServer {
 
     /// Overrides a setting until [`Self::remove_temporary_settings`], and leaves the user's own line alone.
     pub fn add_temporary_setting(&self, name: &str, value: &str) -> Result<(), Fault> {
-        let value = quoted(value);
-        self.edit_auto_conf(|text| format!("{}{name} = {value}{TEMPORARY_SUFFIX}\n", without_settings(text, &[])))
+        self.edit_auto_conf(|text| with_temporary_setting(text, name, value))
     }
 
     pub fn remove_temporary_settings(&self) -> Result<(), Fault> {
-        self.edit_auto_conf(|text| {
-            text.split_inclusive('\n').filter(|line| !line.trim_end().ends_with(TEMPORARY_SUFFIX)).collect()
-        })
+        self.edit_auto_conf(without_temporary_settings)
     }
 
     fn edit_auto_conf(&self, edit: impl FnOnce(&str) -> String) -> Result<(), Fault> {
@@ -205,6 +222,21 @@ mod tests {
                         primary_conninfo = 'host=b password=''it\\\\''s'''\nrecovery_min_apply_delay = ''\n";
         assert_eq!(new, expected);
         assert_eq!(with_settings(&new, &[("work_mem", "4MB")]).matches("work_mem").count(), 1);
+    }
+
+    #[test]
+    fn temporary_setting_is_removed_after_alter_system_has_dropped_its_comment() {
+        let own = "autovacuum = 'on'\n";
+        let text = with_temporary_setting(own, "autovacuum", "off");
+        assert_eq!(value_of(&text, "autovacuum").as_deref(), Some("off"));
+        assert_eq!(without_temporary_settings(&text), own);
+
+        let rewritten = text.replace(TEMPORARY_SUFFIX, "");
+        assert_eq!(without_temporary_settings(&rewritten), own);
+
+        // A new value replaces the temporary line, and stays.
+        let changed = with_settings(&format!("work_mem = '4MB'\n{rewritten}"), &[("autovacuum", "off")]);
+        assert_eq!(without_temporary_settings(&changed), "work_mem = '4MB'\nautovacuum = 'off'\n");
     }
 
     #[test]

@@ -81,8 +81,9 @@ BEGIN
     END LOOP;
 
     -- The lines are still there if the agent died while it closed the server. A function cannot run ALTER SYSTEM.
-    IF position('# Baton removes this line' IN pg_read_binary_file('postgresql.auto.conf')) > 0 THEN
-        COPY (SELECT WHERE false) TO PROGRAM 'sed -i "/# Baton removes this line/d" postgresql.auto.conf';
+    IF position('baton.temporary' IN pg_read_binary_file('postgresql.auto.conf')) > 0 THEN
+        COPY (SELECT WHERE false) TO PROGRAM
+            $sed$sed -i -E '$!N; /^([a-z_]+) = .*\nbaton.temporary = .\1.$/d; P; D' postgresql.auto.conf$sed$;
     END IF;
     PERFORM pg_reload_conf();
 END
