@@ -90,7 +90,7 @@ impl SiteScenario<'_> {
         self.reporter.log(&format!("acknowledged writes that west lacks: {}", format_counts(&self.unreplicated)));
 
         self.reporter.chapter("Forced site failover to west");
-        let line = "failover --from east --to west --accept-data-loss=east --override lease=off --reason fire";
+        let line = "failover --from east --to west --accept-data-loss=east --override *:lease=off --reason fire";
         self.move_site(line, &ExpectedMove { label: "loss of east", to: West, since }).await?;
         Ok(lost)
     }
