@@ -85,8 +85,8 @@ pub(super) fn without_settings(text: &str, names: &[&str]) -> String {
 }
 
 fn with_temporary_setting(text: &str, name: &str, value: &str) -> String {
-    let (text, value) = (without_settings(text, &[]), quoted(value));
-    format!("{text}{name} = {value}{TEMPORARY_SUFFIX}\n{TEMPORARY_MARKER} = '{name}'\n")
+    let line = |name: &str, value: &str| format!("{name} = {}{TEMPORARY_SUFFIX}\n", quoted(value));
+    without_settings(text, &[]) + &line(name, value) + &line(TEMPORARY_MARKER, name)
 }
 
 fn without_temporary_settings(text: &str) -> String {
@@ -230,6 +230,9 @@ mod tests {
         let text = with_temporary_setting(own, "autovacuum", "off");
         assert_eq!(value_of(&text, "autovacuum").as_deref(), Some("off"));
         assert_eq!(without_temporary_settings(&text), own);
+
+        let unmarked: Vec<&str> = text.lines().filter(|line| !line.ends_with(TEMPORARY_SUFFIX)).collect();
+        assert_eq!(unmarked, [own.trim_end()], "a marker left behind would remove the user's line");
 
         let rewritten = text.replace(TEMPORARY_SUFFIX, "");
         assert_eq!(without_temporary_settings(&rewritten), own);

@@ -221,13 +221,19 @@ mod long {
             group.cluster.kill_agent(HOSTS[0]);
 
             // The agent may die before it removes these lines. ALTER SYSTEM must not make them permanent.
-            let lines = "VALUES ('default_transaction_read_only = on'), ($$baton.temporary = 'default_transaction_read_only'$$)";
-            let append = format!("COPY ({lines}) TO PROGRAM 'cat >>postgresql.auto.conf'");
+            let lines = "autovacuum = off\n\
+                baton.temporary = 'autovacuum'\n\
+                default_transaction_read_only = on\n\
+                baton.temporary = 'default_transaction_read_only'";
+            let rows = format!("SELECT unnest(string_to_array($${lines}$$, chr(10)))");
+            let append = format!("COPY ({rows}) TO PROGRAM 'cat >>postgresql.auto.conf'");
             poll_until(RECOVERY_TIMEOUT, "the leftover lines", || group.sql(0, &append))?;
 
             let clear = "ALTER SYSTEM SET synchronous_standby_names = ''";
             poll_until(RECOVERY_TIMEOUT, "the new setting", || group.sql(0, clear))?;
-            poll_until(RECOVERY_TIMEOUT, "an open primary", || group.sql(0, "CREATE TABLE IF NOT EXISTS notes ()"))
+            poll_until(RECOVERY_TIMEOUT, "an open primary", || group.sql(0, "CREATE TABLE IF NOT EXISTS notes ()"))?;
+            ensure!(group.query(0, "current_setting('autovacuum')")? == "on", "autovacuum stays off");
+            Ok(())
         });
     }
 

@@ -82,8 +82,9 @@ BEGIN
 
     -- The lines are still there if the agent died while it closed the server. A function cannot run ALTER SYSTEM.
     IF position('baton.temporary' IN pg_read_binary_file('postgresql.auto.conf')) > 0 THEN
+        -- Deletes each marker together with the line before it, if that line has the setting that it names.
         COPY (SELECT WHERE false) TO PROGRAM
-            $sed$sed -i -E '$!N; /^([a-z_]+) = .*\nbaton.temporary = .\1.$/d; P; D' postgresql.auto.conf$sed$;
+            $sed$sed -i -E '$!N; /^([a-z_]+) = .*\nbaton.temporary = .\1.( #.*)?$/d; P; D' postgresql.auto.conf$sed$;
     END IF;
     PERFORM pg_reload_conf();
 END
