@@ -43,6 +43,11 @@ pub fn query(site: &TutorialSite, host: &str, sql: &str) -> Result<String> {
     site.run_on(host, &format!("runuser -u postgres -- psql -XAt -h /run/postgresql -p 5433 -c '{sql}'"))
 }
 
+/// Lets a test's client write as the replication role, which is the only one that the tutorial admits from the network.
+pub fn allow_remote_writes(site: &TutorialSite) -> Result<()> {
+    query(site, "db1", "GRANT pg_write_all_data TO replicator").map(drop)
+}
+
 /// Writes the row with this number on `primary`, and waits until `standby` has all rows.
 pub fn write_and_replicate(site: &TutorialSite, primary: &str, standby: &str, rows: usize) -> Result<()> {
     query(site, primary, "CREATE TABLE IF NOT EXISTS writes (id serial); INSERT INTO writes DEFAULT VALUES")?;

@@ -7,7 +7,10 @@ use baton_system_tests::code_blocks::read_code_blocks;
 use baton_test_kit::poll::poll_until;
 
 use crate::tutorials::{
-    postgresql::{PAGE as TUTORIAL, follow_sections, group_file, install_postgresql, query, wait_until_protected},
+    postgresql::{
+        PAGE as TUTORIAL, allow_remote_writes, follow_sections, group_file, install_postgresql, query,
+        wait_until_protected,
+    },
     site::{DATABASE_HOSTS, PASSWORD, SPARE_HOST, TIMEOUT, TutorialSite, address_of},
 };
 
@@ -49,6 +52,7 @@ fn prepare(site: &TutorialSite) -> Result<()> {
     }
     follow_sections(site, &[1])?;
     query(site, "db1", "CREATE TABLE writes (id serial)")?;
+    allow_remote_writes(site)?;
     let notifications = "notices: test\nchannels: { chat: { webhook: \"${secret('webhook')}\" } }\n";
     for (name, text) in [
         ("ansible.cfg", ANSIBLE_SETTINGS),

@@ -17,7 +17,7 @@ use tokio_postgres::NoTls;
 
 use super::production::UNITS;
 use crate::tutorials::{
-    postgresql::{PAGE, install_postgresql, query, wait_until_protected},
+    postgresql::{PAGE, allow_remote_writes, install_postgresql, query, wait_until_protected},
     site::{PASSWORD, SPARE_HOST, TIMEOUT, TutorialSite, address_of},
 };
 
@@ -179,7 +179,9 @@ fn check_downtime(commits: &[(u64, bool)], outages: &[(String, Outage)]) -> Resu
 fn maintain(site: &mut TutorialSite, servers: &[&'static str]) -> Result<()> {
     install(site, servers)?;
     query(site, "db1", "CREATE TABLE orders ()")?;
+    allow_remote_writes(site)?;
     let commits = start_writer(site, servers)?;
+    poll_until(TIMEOUT, "a first commit", || commits.lock().unwrap().first().copied().context("none"))?;
 
     // No server has followed another yet, so each still has its own settings.
     servers.iter().try_for_each(|host| site.run_on(host, REPLACE_BINARY).map(drop))?;

@@ -8,7 +8,7 @@ use baton_system_tests::code_blocks::read_code_blocks;
 use baton_test_kit::poll::poll_until;
 
 use crate::tutorials::{
-    postgresql::{follow_sections, group_file, query, wait_until_protected, write_and_replicate},
+    postgresql::{allow_remote_writes, follow_sections, group_file, query, wait_until_protected, write_and_replicate},
     site::{DATABASE_HOSTS, PASSWORD, TIMEOUT, TutorialSite, address_of, with_test_addresses},
 };
 
@@ -98,6 +98,7 @@ fn only_an_unreachable_primary_is_powered_off() {
         follow_sections(site, &[1, 2])?;
         define_group(site)?;
         wait_until_protected(site, "db1", 1)?;
+        allow_remote_writes(site)?;
         write_and_replicate(site, "db1", "db2", 1)?;
 
         site.run_on("db2", "echo wrong > /etc/baton/secrets/power_fence")?;
