@@ -105,6 +105,8 @@ struct ComponentHealthRecord {
     /// The result of the preflight check that tests whether the agent could stop this component. `None` until that
     /// check has run.
     stop_preflight: Option<Result<(), String>>,
+    /// When the agent began a stop that has not been seen to take effect, but still may.
+    unfinished_stop: Option<Moment>,
 }
 
 /// The action that the supervisor takes for a component.
@@ -276,10 +278,17 @@ impl HostState {
                 // stopped again under the new assignment.
                 let stopped_under = record.and_then(|record| record.stopped_under).filter(|_| same);
                 let checked = record.filter(|_| old.is_some_and(|old| old.components.contains(spec)));
-                let preflight = checked.and_then(|record| record.stop_preflight.clone());
+                let stop_preflight = checked.and_then(|record| record.stop_preflight.clone());
+                let unfinished_stop = record.and_then(|record| record.unfinished_stop);
                 self.components.insert(
                     key,
-                    ComponentHealthRecord { report, version: self.version, stopped_under, stop_preflight: preflight },
+                    ComponentHealthRecord {
+                        report,
+                        version: self.version,
+                        stopped_under,
+                        stop_preflight,
+                        unfinished_stop,
+                    },
                 );
             }
         }
@@ -362,7 +371,7 @@ impl HostState {
         }
         record.report = ComponentProbeResult { health, what: description, at: now, ..record.report.clone() };
         record.stopped_under = stopped_under;
-        self.update_history(key, health);
+        self.update_history(key, health, now);
         self.end_completed_withdrawal(&key.0);
         self.update_possibly_running(now_ms);
     }
@@ -379,7 +388,8 @@ impl HostState {
         let Some(record) = self.components.get_mut(key) else { return false };
         let is_same = record.report.health == health
             && record.report.what == description
-            && record.stopped_under == stopped_under;
+            && record.stopped_under == stopped_under
+            && record.unfinished_stop.is_none();
         if is_same {
             record.report.at = now;
         }

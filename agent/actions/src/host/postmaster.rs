@@ -166,9 +166,13 @@ impl LocalPgServerStatus {
         self.postmaster().is_some() && matches!(self.lock.status.as_str(), "" | "starting")
     }
 
-    /// Whether the server is a standby that has begun to shut down.
+    /// Whether the server has begun to shut down.
+    pub fn is_stopping(&self) -> bool {
+        self.lock.status == "stopping"
+    }
+
     pub fn is_stopping_standby(&self) -> bool {
-        self.mode() == PgServerMode::ReadOnly && self.lock.status == "stopping"
+        self.mode() == PgServerMode::ReadOnly && self.is_stopping()
     }
 
     /// Whether promotion was requested for the running postmaster. Once it has been requested, only a shutdown can

@@ -8,11 +8,15 @@ use baton_model::{
     },
     group::ComponentProbe,
     ids::{Epoch, GroupName},
-    time::Moment,
+    time::{Moment, TimeSpan},
 };
 use serde::{Deserialize, Serialize};
 
 use super::{ComponentKey, ComponentStopReason, HostState, RequiredComponentStop};
+
+/// A component passes its probe until it has exited. If it goes down this soon after the agent began to stop it, that
+/// stop is the cause, even if the agent has abandoned it.
+const STOP_EFFECT_DELAY_MAX: TimeSpan = TimeSpan::from_secs(300);
 
 /// The history of one component, for the next agent process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,8 +99,14 @@ impl HostState {
         self.update_evidence(key, |evidence| *evidence = ProbeEvidence { history, ..ProbeEvidence::default() });
     }
 
-    pub(super) fn update_history(&mut self, key: &ComponentKey, health: ComponentHealth) {
+    pub(super) fn update_history(&mut self, key: &ComponentKey, health: ComponentHealth, now: Moment) {
+        let Some(record) = self.components.get_mut(key) else { return };
+        let is_down = matches!(health, ComponentHealth::Stopped | ComponentHealth::Failed);
+        record.unfinished_stop.take_if(|begun| is_down || now.since(*begun) >= STOP_EFFECT_DELAY_MAX);
+        let may_still_stop = record.unfinished_stop.is_some();
+
         self.update_evidence(key, |evidence| match health {
+            ComponentHealth::Healthy if may_still_stop => {}
             ComponentHealth::Healthy => evidence.history.stopped_by_agent = None,
             ComponentHealth::Stopped => {
                 let history = ProbeHistory { predates_definition: false, ..evidence.history };
@@ -115,7 +125,8 @@ impl HostState {
             | ComponentStopReason::GateBypassed => true,
             ComponentStopReason::Standby | ComponentStopReason::Yielding => false,
         };
-        if keeps_role {
+        if keeps_role && let Some(record) = self.components.get_mut(key) {
+            record.unfinished_stop = Some(now);
             self.record_kept_down(key, stopping.epoch, now);
         }
     }

@@ -211,6 +211,9 @@ impl ComponentSupervisor {
         let Some(server) = server_of(&self.watched).filter(|_| is_running) else { return probe_result };
         // A simulated host has no disk.
         if self.performer.host.simulator.is_none() {
+            if self.is_in_agent_shutdown(&server).await {
+                return ProbeResult::Transitioning(format!("{} is shutting down", server.name()));
+            }
             let monitor =
                 self.commit_monitor.get_or_insert_with(|| CommitMonitor::start(server, self.performer.clone()));
             if let Some(stall) = monitor.stall() {

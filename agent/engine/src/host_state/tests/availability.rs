@@ -104,6 +104,31 @@ fn write_past_closed_gate_stops_primary_until_confirmed() {
 }
 
 #[test]
+fn component_that_exits_after_abandoned_stop_counts_as_stopped_by_agent() {
+    use ComponentHealth::{Failed, Healthy, Intruding, Stopped, Unknown};
+
+    let cases: [(&[(u64, ComponentHealth)], bool); 4] = [
+        (&[(0, Intruding), (2, Healthy), (3, Unknown), (4, Healthy), (30, Failed)], true),
+        (&[(0, Intruding), (2, Healthy), (3, Failed), (4, Healthy), (5, Failed)], false),
+        (&[(0, Intruding), (2, Stopped), (4, Healthy), (5, Failed)], false),
+        (&[(0, Intruding), (2, Healthy), (3_600, Healthy), (3_601, Failed)], false),
+    ];
+    for (observations, expected) in cases {
+        let mut state = state(assignment(HostRole::Primary, 1), 0);
+        let ComponentSupervisorAction::Stop(stopping) = state.supervisor_actions(60_000)[0].2 else { panic!() };
+        state.record_agent_stop(&key(), &stopping, NOW);
+
+        for &(seconds, health) in observations {
+            let now = Moment(NOW.0 + seconds * 1_000);
+            if !state.refresh_observation(&key(), health, "", None, now) {
+                state.record_observation(&key(), health, String::new(), None, 0, now);
+            }
+        }
+        assert_eq!(state.evidence(&key()).history.stopped_by_agent.is_some(), expected, "{observations:?}");
+    }
+}
+
+#[test]
 fn unconfirmed_primary_with_failed_server_gives_up_virtual_ip() {
     let mut assignment = fenced_by_standbys(HostRole::Primary);
     let probe = ComponentProbe::parse(serde_json::json!({ "virtual_ip": { "address": "10.0.0.10/24" } })).unwrap();

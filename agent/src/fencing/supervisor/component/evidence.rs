@@ -5,12 +5,17 @@ use std::time::Duration;
 use baton_model::{
     action::{ActionSpec, Capability, pg::PgServer},
     assignment::{ComponentHealth, HostRole, ProbeEvidence},
+    outcome::Fault,
 };
 
 use super::{ComponentRunningState, ComponentSupervisor, RETRY_MAX};
 use crate::{
-    action::pg::CommitTester, assignments::server_of, host::postmaster::LocalPgServer,
-    host_state::RequiredComponentStop, probe::ProbeResult, runner::ActionRunner,
+    action::pg::CommitTester,
+    assignments::server_of,
+    host::postmaster::{LocalPgServer, LocalPgServerStatus},
+    host_state::RequiredComponentStop,
+    probe::ProbeResult,
+    runner::ActionRunner,
 };
 
 /// As long as the product's own probe waits for a hung server.
@@ -20,6 +25,10 @@ async fn can_commit(server: Option<&PgServer>, runner: &ActionRunner) -> bool {
     let Some(server) = server else { return false };
     let commit = async { CommitTester::connect(server, runner, COMMIT_TIMEOUT).await?.commit().await };
     matches!(tokio::time::timeout(COMMIT_TIMEOUT, commit).await, Ok(Ok(_)))
+}
+
+async fn inspect(server: &PgServer) -> Result<LocalPgServerStatus, Fault> {
+    LocalPgServer::find(server, COMMIT_TIMEOUT).await?.inspect(COMMIT_TIMEOUT).await
 }
 
 impl ComponentSupervisor {
@@ -71,6 +80,12 @@ impl ComponentSupervisor {
         history.never_passed || history.stopped_by_agent.is_some()
     }
 
+    /// Whether the server is still in a shutdown that the agent has requested. PostgreSQL cannot cancel one, and refuses
+    /// all clients while it waits for its standbys or its archiver.
+    pub(super) async fn is_in_agent_shutdown(&self, server: &PgServer) -> bool {
+        self.evidence().history.stopped_by_agent.is_some() && inspect(server).await.is_ok_and(|own| own.is_stopping())
+    }
+
     /// Leaves a running component alone if it ran before the group file forbade that. Returns the pause if it does.
     pub(super) fn spare_if_only_file_forbids(&mut self) -> Option<Duration> {
         if !self.evidence().history.predates_definition {
@@ -107,8 +122,7 @@ impl ComponentSupervisor {
         };
 
         // A server that cannot be examined is stopped. So is one that is down, which marks it as a standby.
-        let status = async { LocalPgServer::find(&server, COMMIT_TIMEOUT).await?.inspect(COMMIT_TIMEOUT).await };
-        status.await.is_ok_and(|own| own.postmaster().is_some()) && self.host_state.spare_last_server(key)
+        inspect(&server).await.is_ok_and(|own| own.postmaster().is_some()) && self.host_state.spare_last_server(key)
     }
 
     /// A replaced primary is never spared, because it looks the same after a restart as when someone has opened it.

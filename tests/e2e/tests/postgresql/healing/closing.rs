@@ -176,6 +176,25 @@ mod long {
         with_group(&manual(HealingOptions::default()), |group| check_reopening(group, |_| ()));
     }
 
+    /// The shutdown waits for the standbys' connections, which TCP's backoff keeps silent after the network returns.
+    #[test]
+    fn primary_starts_again_after_unfinished_stop() {
+        with_group(&manual(HealingOptions::default()), |group| {
+            let pid_file = group.servers[0].data().join("postmaster.pid");
+            group.isolate(0)?;
+            poll_until(RECOVERY_TIMEOUT, "the shutdown", || {
+                ensure!(std::fs::read_to_string(&pid_file)?.contains("stopping"), "the server is running");
+                Ok(())
+            })?;
+
+            group.cluster.kill_agent(HOSTS[0]);
+            group.end_faults()?;
+            group.start_agent(0)?;
+            ensure!(group.wait_for_writer()? == 0, "the primary has moved");
+            group.check_commits(0)
+        });
+    }
+
     #[test]
     fn closed_primary_reopens_without_its_keeper() {
         with_group(&manual(HealingOptions::default()), |group| {
