@@ -37,7 +37,6 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
 
 use crate::{
     assignments,
@@ -129,14 +128,6 @@ pub async fn maintain_session(
     executor: ExecutorHandle,
     stop: CancellationToken,
 ) {
-    let connect = || {
-        let (channel, peer) = options.connector.channel_and_peer(&address);
-        let client = AgentSessionsClient::new(channel)
-            .max_decoding_message_size(TO_AGENT_BYTES_MAX)
-            .max_encoding_message_size(FROM_AGENT_BYTES_MAX);
-        (client, peer)
-    };
-    let (mut client, mut peer) = connect();
     let mut backoff = Backoff::new(options.backoff);
     let mut last_logged = String::new();
     loop {
@@ -153,14 +144,8 @@ pub async fn maintain_session(
         }
         let ended = tokio::select! {
             () = stop.cancelled() => return,
-            ended = run_session(&options, &address, &mut client, &peer, &executor, &mut backoff) => ended,
+            ended = run_session(&options, &address, &executor, &mut backoff) => ended,
         };
-        // Build a new connection after an authentication failure. The current one may still use a certificate that has
-        // since been replaced.
-        if matches!(&ended, SessionEndReason::Status { status } if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied))
-        {
-            (client, peer) = connect();
-        }
         let wait = backoff.next(&options.random);
         // Log the first failure as a warning and later ones at debug level, so that a long coordinator outage does not
         // flood the log. An authentication error is logged whenever its reason changes.
@@ -179,15 +164,20 @@ pub async fn maintain_session(
     }
 }
 
-/// Runs one session, from `Hello` until it closes.
+/// Runs one session on a new connection, from `Hello` until it closes.
 async fn run_session(
     options: &CoordinatorSessionOptions,
     address: &HostPort,
-    client: &mut AgentSessionsClient<tonic::transport::Channel>,
-    peer: &ConnectedCoordinatorName,
     executor: &ExecutorHandle,
     backoff: &mut Backoff,
 ) -> SessionEndReason {
+    // The previous session's connection may use a certificate that has been replaced. After a partition, TCP's backoff
+    // can also keep it silent for as long again as the partition has lasted.
+    let (channel, peer) = options.connector.channel_and_peer(address);
+    let mut client = AgentSessionsClient::new(channel)
+        .max_decoding_message_size(TO_AGENT_BYTES_MAX)
+        .max_encoding_message_size(FROM_AGENT_BYTES_MAX);
+
     let (up, messages) = mpsc::channel(OUTBOUND_CAPACITY);
     let hello = pb::Hello {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -208,7 +198,7 @@ async fn run_session(
         Ok(Err(ended)) => return ended,
         Err(_) => return SessionEndReason::Timeout("Welcome"),
     };
-    if let Err(impostor) = check_name(&welcome.coordinator, peer) {
+    if let Err(impostor) = check_name(&welcome.coordinator, &peer) {
         tracing::warn!(reason = %impostor, "rejected a coordinator");
         return impostor;
     }

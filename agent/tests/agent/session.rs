@@ -1,9 +1,12 @@
-//! Tests an in-process session and executor with a controllable clock. Messages that were delayed too long are
-//! rejected.
+//! Tests an in-process session and executor, with a controllable clock and network.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use crate::support::{MockCoordinator, agent_identity, create_ca, order};
@@ -26,13 +29,19 @@ use baton_model::{
     time::TimeSpan,
 };
 use baton_platform::{
+    address::HostPort,
     backoff::BackoffOptions,
+    ca::CertificateAuthority,
     clock::{Clock, SystemClock},
     dial::TcpDialer,
     random::RandomSource,
     tls::{ConnectOptions, MtlsConnector, ReloadableTlsIdentity},
 };
-use tokio_util::sync::CancellationToken;
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 const LEASE_DURATION: TimeSpan = TimeSpan(60_000);
 
@@ -55,29 +64,27 @@ impl Clock for SuspendableClock {
     }
 }
 
-#[tokio::test]
-async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
-    baton_platform::tls::install_crypto_provider();
-    let directory = tempfile::tempdir().expect("a directory");
-    let authority = create_ca(directory.path());
-    let mut coordinator = MockCoordinator::start(&authority, directory.path(), "c1").await;
-    let tls_identity =
-        ReloadableTlsIdentity::load(agent_identity(&authority, directory.path(), "db1")).expect("an identity");
-    let journal = Journal::open(&directory.path().join("journal.redb")).expect("a journal");
-    let clock = SuspendableClock { system: SystemClock::new(), slept_ms: Arc::default() };
-    let shared: Arc<dyn Clock> = Arc::new(clock.clone());
-    let host_state = SharedHostState::new(shared.clone(), journal.ledger());
-    let policy = Policy::parse(&directory.path().join("policy.toml"), "programs = ['/bin/sh']").expect("a policy");
+/// Runs an executor, and its session with `address`, until the result is dropped.
+fn start_agent(
+    authority: &CertificateAuthority,
+    directory: &Path,
+    address: HostPort,
+    clock: Arc<dyn Clock>,
+) -> DropGuard {
+    let tls_identity = ReloadableTlsIdentity::load(agent_identity(authority, directory, "db1")).expect("an identity");
+    let journal = Journal::open(&directory.join("journal.redb")).expect("a journal");
+    let host_state = SharedHostState::new(clock.clone(), journal.ledger());
+    let policy = Policy::parse(&directory.join("policy.toml"), "programs = ['/bin/sh']").expect("a policy");
     let options = executor::ExecutorOptions {
         host_name: "db1".parse().expect("a name"),
-        state_directory: directory.path().to_owned(),
+        state_directory: directory.to_owned(),
         runner: ActionRunner {
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
             host: HostServiceEnvironment::default(),
             bind: Arc::new(action::bind),
         },
-        clock: shared.clone(),
+        clock: clock.clone(),
         tasks_max: 4,
         observations_max: 4,
         crash: Arc::new(failpoints::NoFailpoints),
@@ -86,22 +93,69 @@ async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
     let (executor, handle) = TaskExecutor::new(options, journal);
     let stop = CancellationToken::new();
     tokio::spawn(executor.run(stop.clone()));
+    // Keepalives must not end a silent connection before the session does.
+    let connect_options = ConnectOptions { keepalive_timeout: Duration::from_secs(3600), ..ConnectOptions::default() };
     let session = session::CoordinatorSessionOptions {
-        connector: MtlsConnector::new(Arc::new(TcpDialer), tls_identity, ConnectOptions::default()),
-        clock: shared,
+        connector: MtlsConnector::new(Arc::new(TcpDialer), tls_identity, connect_options),
+        clock,
         random: RandomSource::from_seed(1),
         backoff: BackoffOptions::default(),
         cluster: String::new(),
         boot: "1".into(),
-        heartbeat_max: std::time::Duration::from_secs(10),
-        state_directory: directory.path().to_owned(),
+        heartbeat_max: Duration::from_secs(10),
+        state_directory: directory.to_owned(),
         host_state,
         confirmations: Default::default(),
         gauge: Default::default(),
         directory: Default::default(),
         revoked_coordinators: RevokedCoordinators::new(1),
     };
-    tokio::spawn(session::maintain_session(session, coordinator.address.clone(), handle, stop.clone()));
+    tokio::spawn(session::maintain_session(session, address, handle, stop.clone()));
+    stop.drop_guard()
+}
+
+/// Forwards connections to `target`. The first one stays open, but carries nothing once `cut` is cancelled.
+async fn relay(listener: TcpListener, target: HostPort, mut cut: CancellationToken) {
+    loop {
+        let (mut client, _) = listener.accept().await.expect("a connection");
+        let mut server = TcpStream::connect(target.to_string()).await.expect("the coordinator listens");
+        let cut = std::mem::take(&mut cut);
+        tokio::spawn(async move {
+            if cut.run_until_cancelled(copy_bidirectional(&mut client, &mut server)).await.is_none() {
+                std::future::pending::<()>().await;
+            }
+        });
+    }
+}
+
+/// After a partition, TCP's backoff can keep a connection silent for as long again as the partition has lasted.
+#[tokio::test]
+async fn silent_session_is_replaced_over_a_new_connection() {
+    baton_platform::tls::install_crypto_provider();
+    let directory = tempfile::tempdir().expect("a directory");
+    let authority = create_ca(directory.path());
+    let mut coordinator = MockCoordinator::start(&authority, directory.path(), "c1").await;
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string().parse().expect("a host and port");
+    let cut = CancellationToken::new();
+    tokio::spawn(relay(listener, coordinator.address.clone(), cut.clone()));
+    let _agent = start_agent(&authority, directory.path(), address, Arc::new(SystemClock::new()));
+
+    let mut first = coordinator.accept_session().await;
+    first.announce_leader(1).await;
+    cut.cancel();
+    assert!(coordinator.accept_session().await.announce_leader(1).await.open_tasks.is_empty());
+}
+
+#[tokio::test]
+async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
+    baton_platform::tls::install_crypto_provider();
+    let directory = tempfile::tempdir().expect("a directory");
+    let authority = create_ca(directory.path());
+    let mut coordinator = MockCoordinator::start(&authority, directory.path(), "c1").await;
+    let clock = SuspendableClock { system: SystemClock::new(), slept_ms: Arc::default() };
+    let _agent = start_agent(&authority, directory.path(), coordinator.address.clone(), Arc::new(clock.clone()));
 
     let mut peer = coordinator.accept_session().await;
     peer.announce_leader(1).await;
@@ -144,5 +198,4 @@ async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
     new_peer.execute(&late).await;
     assert_eq!(new_peer.finished(&late.task).await.outcome, TaskOutcome::Changed);
     assert_eq!(std::fs::read_to_string(&effects).expect("read").lines().count(), 2);
-    stop.cancel();
 }
