@@ -67,7 +67,8 @@ pub struct Connection {
     /// The login's password.
     #[serde(default)]
     pub password: Option<TextWithSecrets>,
-    /// The TLS mode, as described below. Default: `verify` if `ca_file` is set, otherwise `off`.
+    /// The TLS mode, as described below. Default: `verify` if `ca_file` is set. Otherwise `off` for SQL Server. PostgreSQL
+    /// then encrypts if the server can, and accepts any certificate, like libpq's `sslmode=prefer`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<SqlTlsMode>,
     /// The path on the host of the CA certificate. For SQL Server, it is trusted in addition to the host's own CAs.

@@ -33,7 +33,7 @@ pub(in crate::action) async fn target(
         user: connection.user.clone().unwrap_or_default(),
         password: context.password(connection.password.as_ref()).await?,
         encryption: match connection.tls {
-            None => connection.ca_file.clone().map_or(PgTlsMode::Off, PgTlsMode::Verify),
+            None => connection.ca_file.clone().map_or(PgTlsMode::Prefer, PgTlsMode::Verify),
             Some(SqlTlsMode::Off) => PgTlsMode::Off,
             Some(SqlTlsMode::Strict | SqlTlsMode::Trust) => {
                 return Err(Fault::new(

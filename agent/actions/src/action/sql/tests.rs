@@ -136,6 +136,17 @@ async fn ca_file_without_tls_requires_verification() {
     assert!(matches!(instance.encryption, host::sqlserver::SqlServerEncryptionMode::Verify(_)));
 }
 
+#[tokio::test]
+async fn postgres_connection_prefers_tls_unless_it_is_off() {
+    let fixture = ActionTestFixture::new();
+    let context = fixture.context("1", Duration::from_secs(20));
+    for (tls, expected) in [(None, host::postgres::PgTlsMode::Prefer), (Some("off"), host::postgres::PgTlsMode::Off)] {
+        let keys = json!({ "host": "db1", "database": "shop", "user": "ana", "tls": tls });
+        let connection: Connection = serde_json::from_value(keys).expect("a connection");
+        assert_eq!(postgres::target(&connection, &context).await.expect("a server").encryption, expected);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn named_instance_is_reached_through_browser() {
     let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
