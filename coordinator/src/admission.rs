@@ -154,10 +154,13 @@ impl RunAdmissionChecker<'_> {
         Err(Fault::new(btn::HOST_UNREACHABLE, message, "Start the host and its agent, or abort the run."))
     }
 
-    /// See [`consent::check_skip`].
-    pub fn check_skip(&self, id: &RunId, target: &TaskSelector) -> Result<(), Fault> {
+    /// See [`consent::check_skip`] and [`consent::check_skipped_safeguard`].
+    pub fn check_skip(&self, id: &RunId, target: &TaskSelector, accepts_loss: bool) -> Result<(), Fault> {
         let is_reachable = |host: &HostName| self.sessions.session_of(host).is_some();
-        self.log.with(|replica| consent::check_skip(&replica.state, id, target, is_reachable))
+        self.log.with(|replica| {
+            consent::check_skip(&replica.state, id, target, is_reachable)?;
+            if accepts_loss { Ok(()) } else { consent::check_skipped_safeguard(&replica.state, id, target) }
+        })
     }
 
     /// Takes fresh replication samples for the decision on whether the run may start.

@@ -10,6 +10,7 @@ pub const VERBS: &str = "retry, skip, pause, resume, abort, confirm, approve, ov
                          revoke, notify, book, unbook, drill";
 
 const ANYWAY: &str = "anyway";
+const ACCEPT_DATA_LOSS: &str = "accept-data-loss";
 const MUST_COMPLETE: &str = "end";
 
 /// An operator's command. As in protobuf, an empty string is an omitted value.
@@ -61,7 +62,7 @@ pub enum ActCommand<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunAction<'a> {
     Retry { step: &'a str, host: &'a str },
-    Skip { step: &'a str, host: &'a str },
+    Skip { step: &'a str, host: &'a str, accept_data_loss: bool },
     Pause { before: &'a str },
     Resume,
     Abort,
@@ -105,7 +106,7 @@ impl<'a> From<&'a ActRequest> for ActCommand<'a> {
 
         match (request.verb.as_str(), guard.as_str()) {
             ("retry", _) => control(RunAction::Retry { step, host }),
-            ("skip", _) => control(RunAction::Skip { step, host }),
+            ("skip", guard) => control(RunAction::Skip { step, host, accept_data_loss: guard == ACCEPT_DATA_LOSS }),
             ("pause", _) => control(RunAction::Pause { before: step }),
             ("resume", _) => control(RunAction::Resume),
             ("abort", _) => control(RunAction::Abort),
@@ -134,7 +135,6 @@ impl<'a> From<&'a ActRequest> for ActCommand<'a> {
 
 impl ActCommand<'_> {
     pub fn into_request(self, request_id: String, reason: &str) -> ActRequest {
-        let flag = |is_set: bool, text: &'static str| if is_set { text } else { "" };
         let of_group =
             |verb: &str, guard: &str, group: &str| ActRequest { group: group.into(), ..request(verb, guard) };
 
@@ -181,7 +181,11 @@ fn run_request(action: RunAction<'_>) -> ActRequest {
     let of_step = |verb: &str, step: &str| ActRequest { step: step.into(), ..request(verb, "") };
     match action {
         RunAction::Retry { step, host } => ActRequest { host: host.into(), ..of_step("retry", step) },
-        RunAction::Skip { step, host } => ActRequest { host: host.into(), ..of_step("skip", step) },
+        RunAction::Skip { step, host, accept_data_loss } => ActRequest {
+            host: host.into(),
+            guard: flag(accept_data_loss, ACCEPT_DATA_LOSS).into(),
+            ..of_step("skip", step)
+        },
         RunAction::Pause { before } => of_step("pause", before),
         RunAction::Resume => request("resume", ""),
         RunAction::Abort => request("abort", ""),
@@ -189,6 +193,10 @@ fn run_request(action: RunAction<'_>) -> ActRequest {
         RunAction::Approve { step } => of_step("approve", step),
         RunAction::Override { guard } => request("override", guard),
     }
+}
+
+fn flag(is_set: bool, text: &'static str) -> &'static str {
+    if is_set { text } else { "" }
 }
 
 fn request(verb: &str, guard: &str) -> ActRequest {

@@ -106,7 +106,8 @@ fn commands_convert_to_and_from_released_requests() {
 
     for (command, text) in [
         (run(RunAction::Retry { step: "2", host: "db1" }), "retry run=pom-1 step=2 host=db1"),
-        (run(RunAction::Skip { step: "2", host: "db1" }), "skip run=pom-1 step=2 host=db1"),
+        (run(RunAction::Skip { step: "2", host: "db1", accept_data_loss: false }), "skip run=pom-1 step=2 host=db1"),
+        (run(RunAction::Skip { step: "", host: "", accept_data_loss: true }), "skip run=pom-1 guard=accept-data-loss"),
         (run(RunAction::Pause { before: "2" }), "pause run=pom-1 step=2"),
         (run(RunAction::Resume), "resume run=pom-1"),
         (run(RunAction::Abort), "abort run=pom-1"),

@@ -88,6 +88,9 @@ pub struct RetryTasksArgs {
 pub struct SkipStepArgs {
     #[command(flatten)]
     on: TaskControlArgs,
+    /// Skip a step that keeps the run from losing data, such as a wait for replication or a backup
+    #[arg(long)]
+    accept_data_loss: bool,
 }
 
 /// Abort a run or a site move
@@ -157,7 +160,8 @@ impl RetryTasksArgs {
 
 impl SkipStepArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, |step, host| RunAction::Skip { step, host }).await
+        let accept_data_loss = self.accept_data_loss;
+        self.on.send(session, |step, host| RunAction::Skip { step, host, accept_data_loss }).await
     }
 }
 

@@ -114,11 +114,12 @@ fn run_control_commands_send_step_host_and_reason_to_coordinator() {
     let leader = MockCoordinator::start(&env, MockCoordinatorState { runs, views, ..MockCoordinatorState::default() });
     // Each entry holds a run command, its extra arguments, and the step, host and safety check that the coordinator
     // must receive.
-    let verbs: [(&str, &[&str], [&str; 3]); 7] = [
+    let verbs: [(&str, &[&str], [&str; 3]); 8] = [
         ("resume", &[], ["", "", ""]),
         ("abort", &[], ["", "", ""]),
         ("retry", &["4", "--host", "db2"], ["4", "db2", ""]),
         ("skip", &["4", "--host", "db2"], ["4", "db2", ""]),
+        ("skip", &["--accept-data-loss"], ["", "", "accept-data-loss"]),
         ("confirm", &["4"], ["4", "", ""]),
         ("approve", &["4"], ["4", "", ""]),
         ("override", &["window"], ["", "", "window"]),

@@ -290,7 +290,9 @@ impl OperatorApi {
                 let run: RunId = parse_name(run)?;
                 match action {
                     RunAction::Retry { step, host } => LogCommand::RetryTasks { run, target: parse_tasks(step, host)? },
-                    RunAction::Skip { step, host } => LogCommand::SkipTasks { run, target: parse_tasks(step, host)? },
+                    RunAction::Skip { step, host, .. } => {
+                        LogCommand::SkipTasks { run, target: parse_tasks(step, host)? }
+                    }
                     RunAction::Pause { before } => {
                         LogCommand::PauseRun { run, before: parse_tasks(before, &request.host)?.step }
                     }
@@ -333,14 +335,20 @@ impl OperatorApi {
         if let LogCommand::ResumeRun { run } | LogCommand::PauseRun { run, before: Some(_) } = &command {
             self.admission().check_resume(run).map_err(|fault| to_status(&fault))?;
         }
+        let accepts_loss = accepts_data_loss(&request);
         if let LogCommand::SkipTasks { run, target } = &command {
-            self.admission().check_skip(run, target).map_err(|fault| to_status(&fault))?;
+            self.admission().check_skip(run, target, accepts_loss).map_err(|fault| to_status(&fault))?;
             if self.log.with(|replica| skips_all_hosts(&replica.state, run, target)) {
                 self.proposer.require_level(GatedClusterFeature::SkipOneHost.level()).await.map_err(status_of)?;
             }
         }
         let id = (!request.request_id.is_empty()).then_some(request.request_id.clone());
-        self.proposer.propose(actor.clone(), &request.reason, id, command).await.map_err(status_of)?;
+        // The engine refuses a skip without a reason.
+        let reason = match accepts_loss && !request.reason.trim().is_empty() {
+            true => format!("{} (data loss accepted)", request.reason),
+            false => request.reason.clone(),
+        };
+        self.proposer.propose(actor.clone(), &reason, id, command).await.map_err(status_of)?;
         if let ActCommand::AutoFailover { group, action: AutoAction::PauseKeepRunning } = ActCommand::from(&request) {
             self.await_suspension(&parse_name(group)?).await?;
         }
@@ -353,6 +361,13 @@ impl OperatorApi {
             };
         Ok(blocking::run_now(response))
     }
+}
+
+pub(super) fn accepts_data_loss(request: &ActRequest) -> bool {
+    matches!(
+        ActCommand::from(request),
+        ActCommand::ControlRun { action: RunAction::Skip { accept_data_loss: true, .. }, .. }
+    )
 }
 
 fn parse_tasks(step: &str, host: &str) -> Result<TaskSelector, Status> {

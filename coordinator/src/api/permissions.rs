@@ -262,6 +262,9 @@ impl OperatorApi {
         let Ok(run) = request.run.parse::<RunId>() else { return Ok(()) };
         self.authorize_run(actor, call, &run)?;
         self.authorize_hosts(actor, &run.group)?;
+        if super::operator::accepts_data_loss(request) {
+            self.authorize_run(actor, OperatorApiCall::AcceptLoss, &run)?;
+        }
         if call == OperatorApiCall::Approve { self.check_second_person(actor, &run) } else { Ok(()) }
     }
 

@@ -2082,7 +2082,7 @@ pub struct ActRequest {
     #[prost(string, tag = "8")]
     pub member: ::prost::alloc::string::String,
     /// For `override`: the guard. For `auto`: pause, resume or rearm. For `drill`: start or put-off. For `lost`: anyway,
-    /// if the standby's agents are still connected. For `notify`: the channel to test.
+    /// if the standby's agents are still connected. For `notify`: the channel to test. For `skip`: accept-data-loss.
     #[prost(string, tag = "9")]
     pub guard: ::prost::alloc::string::String,
     /// For `book`: the start request, with the scheduled time in its plan. For `drill`, optionally: the plan that was

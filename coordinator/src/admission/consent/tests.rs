@@ -306,6 +306,41 @@ fn operator_skips_unfenced_primary_only_after_vouching() {
 }
 
 #[test]
+fn skipping_step_that_keeps_data_needs_consent() {
+    let wait = "on: new.db, wait.until: { argv: [/bin/caught-up] }";
+    let dump = "on: new.db, exec.run: { argv: [/bin/dump] }";
+    let transfer = "role.transfer: {}";
+    let restore = "on: new.db, overwrites_data: true, saved_to: /backup, exec.run: { argv: [/bin/restore] }";
+    let promote = "on: new.db, pg.promote: { server: 15/main, proof: {} }";
+    let mysql_stop = "on: old.db, mysql.stop: { server: \
+        { flavor: mysql, client: /bin/mysql, host: db1, user: baton, password: \"${secret('db')}\" } }";
+    let cases: [(&str, &[&str], bool); 9] = [
+        ("", &[wait, transfer], true),
+        ("", &[mysql_stop, transfer], true),
+        ("", &[promote, transfer], true),
+        ("", &[dump, restore, transfer], true),
+        ("", &[dump, transfer], false),
+        ("", &[restore, transfer], false),
+        ("", &["on: new.db, service.stop: { name: app }", restore, transfer], false),
+        ("", &[wait, promote, transfer], false),
+        ("stateless: true\n", &[wait, transfer], false),
+    ];
+
+    for (group_keys, steps, needs_consent) in cases {
+        let list = String::from_iter(steps.iter().map(|step| format!("  - {{ {step} }}\n")));
+        let mut fixture = RunFixture::start(&format!("{GROUP}{group_keys}"), &format!("steps:\n{list}"));
+        let step = fixture.run().current_steps().remove(0);
+        let host = fixture.run().steps[&step].tasks[0].host.clone();
+        fixture.finish_task(&step.0, host.as_str(), baton_model::outcome::TaskOutcome::Failed);
+
+        for step in [None, Some(step)] {
+            let checked = check_skipped_safeguard(&fixture.state, &fixture.run, &TaskSelector { step, host: None });
+            assert_eq!(checked.is_err_and(|fault| fault.code == btn::LOSS_NOT_ACCEPTED), needs_consent, "{list}");
+        }
+    }
+}
+
+#[test]
 fn sql_hook_does_not_void_proof_of_promotion() {
     let connection = "{ kind: postgres, host: db2, database: shop, user: baton }";
     let promote = |keys: &str| {

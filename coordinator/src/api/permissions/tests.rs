@@ -139,7 +139,8 @@ async fn try_call(client: &mut TestOperatorClient, channel: &Channel, call: Oper
             let accepted_data_loss = "shop".to_owned();
             let request =
                 StartRequest { plan: Some(plan_request("failover")), accepted_data_loss, ..Default::default() };
-            vec![client.start(request).await.err()]
+            let skip = ActRequest { guard: "accept-data-loss".to_owned(), ..act("skip") };
+            vec![client.start(request).await.err(), client.act(skip).await.err()]
         }
         OperatorApiCall::Schedule => {
             let start = Some(StartRequest { plan: Some(plan_request("failover")), ..Default::default() });

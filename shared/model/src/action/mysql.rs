@@ -183,7 +183,7 @@ params! {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub disposable_tables: Vec<String>,
     }
-    "mysql.stop", Mutating, level: 9, timeout: 30, [RunsProgram, StopsComponent, KillsServer],
+    "mysql.stop", Mutating, level: 9, timeout: 30, [RunsProgram, StopsComponent, KillsServer, SecuresCommits],
         parameter_levels: &[(10, &["disposable_tables"])];
     policy: |p, needs| needs.at_run_time.push(RunTimeRequirement::Process(p.server.flavor.server_program()));
 }
@@ -295,7 +295,7 @@ params! {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub keep_reachable: bool,
     }
-    "mysql.catch_up", Mutating, level: 9, timeout: 3600, [RunsProgram],
+    "mysql.catch_up", Mutating, level: 9, timeout: 3600, [RunsProgram, SecuresCommits],
         parameter_levels: &[(10, &["keep_reachable"])];
 }
 

@@ -103,6 +103,9 @@ pub enum Capability {
     PromotesWithProof,
     /// Moves the role together with the old primary, and fails without it.
     DemotesOldPrimary,
+    /// A planned move relies on it to lose no commit. Actions that connect to a database or use the local server need
+    /// not declare this.
+    SecuresCommits,
     /// Can lose commits that the old primary acknowledged.
     LosesData,
     /// Although it loses data, stored runbooks of any kind may use it. They get a warning instead of a refusal.
