@@ -105,7 +105,7 @@ struct ComponentHealthRecord {
     /// The result of the preflight check that tests whether the agent could stop this component. `None` until that
     /// check has run.
     stop_preflight: Option<Result<(), String>>,
-    /// When the agent began a stop that has not been seen to take effect, but still may.
+    /// When the agent sent a stop that has not been seen to take effect. A component passes its probe until it exits.
     unfinished_stop: Option<Moment>,
 }
 
@@ -279,7 +279,8 @@ impl HostState {
                 let stopped_under = record.and_then(|record| record.stopped_under).filter(|_| same);
                 let checked = record.filter(|_| old.is_some_and(|old| old.components.contains(spec)));
                 let stop_preflight = checked.and_then(|record| record.stop_preflight.clone());
-                let unfinished_stop = record.and_then(|record| record.unfinished_stop);
+                let is_same_epoch = old.is_some_and(|old| old.epoch == assignment.epoch);
+                let unfinished_stop = record.and_then(|record| record.unfinished_stop).filter(|_| is_same_epoch);
                 self.components.insert(
                     key,
                     ComponentHealthRecord {
@@ -388,8 +389,7 @@ impl HostState {
         let Some(record) = self.components.get_mut(key) else { return false };
         let is_same = record.report.health == health
             && record.report.what == description
-            && record.stopped_under == stopped_under
-            && record.unfinished_stop.is_none();
+            && record.stopped_under == stopped_under;
         if is_same {
             record.report.at = now;
         }

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{ComponentKey, ComponentStopReason, HostState, RequiredComponentStop};
 
-/// A component passes its probe until it has exited. If it goes down this soon after the agent began to stop it, that
-/// stop is the cause, even if the agent has abandoned it.
+/// If a component goes down this soon after the agent has sent it a stop, that stop is the cause, even if the agent has
+/// abandoned it.
 const STOP_EFFECT_DELAY_MAX: TimeSpan = TimeSpan::from_secs(300);
 
 /// The history of one component, for the next agent process.
@@ -24,6 +24,10 @@ pub struct StoredProbeHistory {
     key: ComponentKey,
     epoch: Epoch,
     history: ProbeHistory,
+}
+
+fn may_take_effect(stop_sent: Moment, now: Moment) -> bool {
+    now.since(stop_sent) < STOP_EFFECT_DELAY_MAX
 }
 
 /// Updates the report of component `spec` when the assignment `new` replaces `old`.
@@ -101,18 +105,20 @@ impl HostState {
 
     pub(super) fn update_history(&mut self, key: &ComponentKey, health: ComponentHealth, now: Moment) {
         let Some(record) = self.components.get_mut(key) else { return };
+        let cause = record.unfinished_stop.filter(|sent| may_take_effect(*sent, now));
         let is_down = matches!(health, ComponentHealth::Stopped | ComponentHealth::Failed);
-        record.unfinished_stop.take_if(|begun| is_down || now.since(*begun) >= STOP_EFFECT_DELAY_MAX);
-        let may_still_stop = record.unfinished_stop.is_some();
+        record.unfinished_stop = cause.filter(|_| !is_down);
 
         self.update_evidence(key, |evidence| match health {
-            ComponentHealth::Healthy if may_still_stop => {}
             ComponentHealth::Healthy => evidence.history.stopped_by_agent = None,
             ComponentHealth::Stopped => {
                 let history = ProbeHistory { predates_definition: false, ..evidence.history };
                 *evidence = ProbeEvidence { history, ..ProbeEvidence::default() };
             }
-            ComponentHealth::Failed | ComponentHealth::Unknown | ComponentHealth::Intruding => {}
+            ComponentHealth::Failed | ComponentHealth::Unknown => {
+                evidence.history.stopped_by_agent = evidence.history.stopped_by_agent.or(cause);
+            }
+            ComponentHealth::Intruding => {}
         });
     }
 
@@ -125,10 +131,27 @@ impl HostState {
             | ComponentStopReason::GateBypassed => true,
             ComponentStopReason::Standby | ComponentStopReason::Yielding => false,
         };
-        if keeps_role && let Some(record) = self.components.get_mut(key) {
-            record.unfinished_stop = Some(now);
+        if keeps_role {
             self.record_kept_down(key, stopping.epoch, now);
         }
+    }
+
+    /// Records that the stop of [`Self::record_agent_stop`] is sent, and can no longer be taken back.
+    pub fn record_stop_sent(&mut self, key: &ComponentKey) {
+        if let Some(record) = self.components.get_mut(key) {
+            record.unfinished_stop = record.report.evidence.history.stopped_by_agent;
+        }
+    }
+
+    /// When the agent stopped a component of the primary, or sent it a stop that may still take effect.
+    pub fn agent_stop_time(&self, key: &ComponentKey, now: Moment) -> Option<Moment> {
+        let record = self.components.get(key)?;
+        record
+            .report
+            .evidence
+            .history
+            .stopped_by_agent
+            .or(record.unfinished_stop.filter(|sent| may_take_effect(*sent, now)))
     }
 
     /// Records that only the agent keeps a component of the primary of `epoch` from running.
@@ -145,9 +168,15 @@ impl HostState {
         let spec = ActionSpec::of(&task.action);
         let stops = spec.has_any(&[Capability::StopsService, Capability::StopsProcesses, Capability::StopsServer])
             || assignment.components.iter().any(|component| component.stop.as_ref() == Some(task));
+        let may_start = spec.has_any(&[Capability::StartsService, Capability::StartsServer, Capability::RunsProgram]);
 
         for component in &assignment.components {
-            self.update_evidence(&(group.clone(), component.component.clone()), |evidence| {
+            let key = (group.clone(), component.component.clone());
+            if let Some(record) = self.components.get_mut(&key) {
+                let is_restarted = may_start && record.report.health == ComponentHealth::Unknown;
+                record.unfinished_stop.take_if(|_| stops || is_restarted);
+            }
+            self.update_evidence(&key, |evidence| {
                 evidence.history.stopped_by_agent.take_if(|_| stops);
                 evidence.history.passed_as_standby &= !stops && !spec.has(Capability::RunsProgram);
             });
@@ -166,6 +195,8 @@ impl HostState {
         for StoredProbeHistory { key, epoch, history } in stored {
             if self.assigned.of(&key.0).is_some_and(|assignment| assignment.epoch == *epoch) {
                 self.update_evidence(key, |evidence| evidence.history = *history);
+                // The previous process may have ended during the stop.
+                self.record_stop_sent(key);
             }
         }
     }

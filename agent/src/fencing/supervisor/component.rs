@@ -211,7 +211,7 @@ impl ComponentSupervisor {
         let Some(server) = server_of(&self.watched).filter(|_| is_running) else { return probe_result };
         // A simulated host has no disk.
         if self.performer.host.simulator.is_none() {
-            if self.is_in_agent_shutdown(&server).await {
+            if self.is_stuck_in_agent_shutdown(&server).await {
                 return ProbeResult::Transitioning(format!("{} is shutting down", server.name()));
             }
             let monitor =

@@ -1,7 +1,7 @@
 //! Tests the rules that keep a healthy primary running.
 
 use baton_model::{
-    assignment::{LeaseSuspension, StandbyFence},
+    assignment::{LeaseSuspension, StandbyFence, StopAction},
     group::ComponentProbe,
     replication::CommitQuorum,
 };
@@ -107,25 +107,42 @@ fn write_past_closed_gate_stops_primary_until_confirmed() {
 fn component_that_exits_after_abandoned_stop_counts_as_stopped_by_agent() {
     use ComponentHealth::{Failed, Healthy, Intruding, Stopped, Unknown};
 
-    let cases: [(&[(u64, ComponentHealth)], bool); 4] = [
-        (&[(0, Intruding), (2, Healthy), (3, Unknown), (4, Healthy), (30, Failed)], true),
-        (&[(0, Intruding), (2, Healthy), (3, Failed), (4, Healthy), (5, Failed)], false),
-        (&[(0, Intruding), (2, Stopped), (4, Healthy), (5, Failed)], false),
-        (&[(0, Intruding), (2, Healthy), (3_600, Healthy), (3_601, Failed)], false),
+    // Whether the stop was sent, the observations with their times in seconds, and the expected result.
+    let cases = [
+        (true, vec![(0, Intruding), (2, Healthy), (30, Failed)], true),
+        (true, vec![(2, Healthy), (30, Unknown), (31, Failed)], true),
+        (true, vec![(2, Unknown), (4, Healthy), (5, Failed)], true),
+        (true, vec![(2, Failed), (4, Healthy), (5, Failed)], false),
+        (true, vec![(2, Stopped), (4, Healthy), (5, Failed)], false),
+        (true, vec![(2, Healthy), (3_600, Failed)], false),
+        (false, vec![(2, Healthy), (30, Failed)], false),
     ];
-    for (observations, expected) in cases {
+    for (is_sent, observations, expected) in cases {
         let mut state = state(assignment(HostRole::Primary, 1), 0);
         let ComponentSupervisorAction::Stop(stopping) = state.supervisor_actions(60_000)[0].2 else { panic!() };
         state.record_agent_stop(&key(), &stopping, NOW);
+        if is_sent {
+            state.record_stop_sent(&key());
+        }
 
-        for &(seconds, health) in observations {
-            let now = Moment(NOW.0 + seconds * 1_000);
-            if !state.refresh_observation(&key(), health, "", None, now) {
-                state.record_observation(&key(), health, String::new(), None, 0, now);
-            }
+        for &(seconds, health) in &observations {
+            state.record_observation(&key(), health, String::new(), None, 0, Moment(NOW.0 + seconds * 1_000));
         }
         assert_eq!(state.evidence(&key()).history.stopped_by_agent.is_some(), expected, "{observations:?}");
     }
+}
+
+#[test]
+fn crash_after_restart_is_not_blamed_on_earlier_stop() {
+    let mut state = state(assignment(HostRole::Primary, 1), 0);
+    state.record_kept_down(&key(), state.assigned().list[0].epoch, NOW);
+    state.record_stop_sent(&key());
+    observe(&mut state, ComponentHealth::Unknown);
+
+    state.record_task(&key().0, &StopAction { action: "service.start".to_owned(), params: serde_json::json!({}) });
+    observe(&mut state, ComponentHealth::Healthy);
+    observe(&mut state, ComponentHealth::Failed);
+    assert_eq!(state.evidence(&key()).history.stopped_by_agent, None);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use baton_model::{
     action::{ActionSpec, Capability, pg::PgServer},
     assignment::{ComponentHealth, HostRole, ProbeEvidence},
     outcome::Fault,
+    time::{Moment, TimeSpan},
 };
 
 use super::{ComponentRunningState, ComponentSupervisor, RETRY_MAX};
@@ -20,6 +21,8 @@ use crate::{
 
 /// As long as the product's own probe waits for a hung server.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The start of a server that is still shutting down forces crash recovery, which empties its unlogged tables.
+const CLEAN_SHUTDOWN_WAIT: TimeSpan = TimeSpan::from_secs(60);
 
 async fn can_commit(server: Option<&PgServer>, runner: &ActionRunner) -> bool {
     let Some(server) = server else { return false };
@@ -80,10 +83,13 @@ impl ComponentSupervisor {
         history.never_passed || history.stopped_by_agent.is_some()
     }
 
-    /// Whether the server is still in a shutdown that the agent has requested. PostgreSQL cannot cancel one, and refuses
-    /// all clients while it waits for its standbys or its archiver.
-    pub(super) async fn is_in_agent_shutdown(&self, server: &PgServer) -> bool {
-        self.evidence().history.stopped_by_agent.is_some() && inspect(server).await.is_ok_and(|own| own.is_stopping())
+    /// Whether a shutdown that the agent has requested and abandoned does not end. PostgreSQL cannot cancel one, and
+    /// refuses all clients meanwhile.
+    pub(super) async fn is_stuck_in_agent_shutdown(&self, server: &PgServer) -> bool {
+        let now = Moment(self.recorder.clock.now_unix_ms());
+        let stopped = self.host_state.read(|state, _| state.agent_stop_time(&self.recorder.key, now));
+        stopped.is_some_and(|stopped| now.since(stopped) >= CLEAN_SHUTDOWN_WAIT)
+            && inspect(server).await.is_ok_and(|own| own.is_stopping())
     }
 
     /// Leaves a running component alone if it ran before the group file forbade that. Returns the pause if it does.

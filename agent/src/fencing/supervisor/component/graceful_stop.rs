@@ -37,6 +37,8 @@ impl ComponentSupervisor {
         let component = self.watched.component.clone();
         let within = stopping.within.map_or(DEFAULT_STOP_TIMEOUT, |within| within.to_std().max(STOP_TIMEOUT_MIN));
         let context = self.performer.context(within);
+        self.host_state.record_evidence(|state, _| state.record_stop_sent(&self.recorder.key));
+
         // If the group uses a lease (`within` is set), fencing depends on this stop. Use `act_unverified`, which does
         // not rely on a later check by the caller: it succeeds only if the action's own result proves that the
         // component stopped.

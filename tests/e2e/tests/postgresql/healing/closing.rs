@@ -176,21 +176,43 @@ mod long {
         with_group(&manual(HealingOptions::default()), |group| check_reopening(group, |_| ()));
     }
 
+    /// Ends a partition while the primary is shutting down. The agent's death keeps it from killing the server.
+    fn interrupt_stop(group: &mut HealingGroup) -> Result<()> {
+        let pid_file = group.servers[0].data().join("postmaster.pid");
+        group.isolate(0)?;
+        poll_until(RECOVERY_TIMEOUT, "the shutdown", || {
+            ensure!(std::fs::read_to_string(&pid_file)?.contains("stopping"), "the server is running");
+            Ok(())
+        })?;
+
+        group.cluster.kill_agent(HOSTS[0]);
+        group.end_faults()?;
+        group.start_agent(0)
+    }
+
     /// The shutdown waits for the standbys' connections, which TCP's backoff keeps silent after the network returns.
     #[test]
     fn primary_starts_again_after_unfinished_stop() {
         with_group(&manual(HealingOptions::default()), |group| {
-            let pid_file = group.servers[0].data().join("postmaster.pid");
-            group.isolate(0)?;
-            poll_until(RECOVERY_TIMEOUT, "the shutdown", || {
-                ensure!(std::fs::read_to_string(&pid_file)?.contains("stopping"), "the server is running");
-                Ok(())
-            })?;
+            group.sql(0, "CREATE UNLOGGED TABLE cache AS SELECT 1")?;
+            interrupt_stop(group)?;
 
-            group.cluster.kill_agent(HOSTS[0]);
-            group.end_faults()?;
-            group.start_agent(0)?;
             ensure!(group.wait_for_writer()? == 0, "the primary has moved");
+            ensure!(group.query(0, "SELECT count(*) FROM cache")? == "1", "the unlogged table is empty");
+            group.check_commits(0)
+        });
+    }
+
+    #[test]
+    fn primary_starts_again_if_unfinished_stop_hangs() {
+        with_group(&manual(HealingOptions::default()), |group| {
+            let checkpointer =
+                group.query(0, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")?;
+            ensure!(std::process::Command::new("kill").args(["-STOP", &checkpointer]).status()?.success());
+            interrupt_stop(group)?;
+
+            let writer = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT * 2)?;
+            ensure!(writer == 0, "the primary has moved");
             group.check_commits(0)
         });
     }
