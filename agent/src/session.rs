@@ -37,6 +37,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::Code;
 
 use crate::{
     assignments,
@@ -121,6 +122,25 @@ enum SessionEndReason {
     Stale,
 }
 
+impl SessionEndReason {
+    /// A working connection is kept, because a new one needs a name server.
+    fn needs_new_connection(&self) -> bool {
+        match self {
+            // It may still use a certificate that has since been replaced.
+            Self::Status { status } => matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied),
+            // After a partition, TCP's backoff can keep it silent for as long again as the partition has lasted.
+            Self::Timeout(_) => true,
+            Self::Stream
+            | Self::NotWelcome
+            | Self::Impostor { .. }
+            | Self::Malformed(_)
+            | Self::Slow
+            | Self::Executor
+            | Self::Stale => false,
+        }
+    }
+}
+
 /// Maintains a session to this address, reconnecting until the token is cancelled.
 pub async fn maintain_session(
     options: CoordinatorSessionOptions,
@@ -128,6 +148,14 @@ pub async fn maintain_session(
     executor: ExecutorHandle,
     stop: CancellationToken,
 ) {
+    let connect = || {
+        let (channel, peer) = options.connector.channel_and_peer(&address);
+        let client = AgentSessionsClient::new(channel)
+            .max_decoding_message_size(TO_AGENT_BYTES_MAX)
+            .max_encoding_message_size(FROM_AGENT_BYTES_MAX);
+        (client, peer)
+    };
+    let (mut client, mut peer) = connect();
     let mut backoff = Backoff::new(options.backoff);
     let mut last_logged = String::new();
     loop {
@@ -144,8 +172,11 @@ pub async fn maintain_session(
         }
         let ended = tokio::select! {
             () = stop.cancelled() => return,
-            ended = run_session(&options, &address, &executor, &mut backoff) => ended,
+            ended = run_session(&options, &address, &mut client, &peer, &executor, &mut backoff) => ended,
         };
+        if ended.needs_new_connection() {
+            (client, peer) = connect();
+        }
         let wait = backoff.next(&options.random);
         // Log the first failure as a warning and later ones at debug level, so that a long coordinator outage does not
         // flood the log. An authentication error is logged whenever its reason changes.
@@ -164,20 +195,15 @@ pub async fn maintain_session(
     }
 }
 
-/// Runs one session on a new connection, from `Hello` until it closes.
+/// Runs one session, from `Hello` until it closes.
 async fn run_session(
     options: &CoordinatorSessionOptions,
     address: &HostPort,
+    client: &mut AgentSessionsClient<tonic::transport::Channel>,
+    peer: &ConnectedCoordinatorName,
     executor: &ExecutorHandle,
     backoff: &mut Backoff,
 ) -> SessionEndReason {
-    // The previous session's connection may use a certificate that has been replaced. After a partition, TCP's backoff
-    // can also keep it silent for as long again as the partition has lasted.
-    let (channel, peer) = options.connector.channel_and_peer(address);
-    let mut client = AgentSessionsClient::new(channel)
-        .max_decoding_message_size(TO_AGENT_BYTES_MAX)
-        .max_encoding_message_size(FROM_AGENT_BYTES_MAX);
-
     let (up, messages) = mpsc::channel(OUTBOUND_CAPACITY);
     let hello = pb::Hello {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -198,7 +224,7 @@ async fn run_session(
         Ok(Err(ended)) => return ended,
         Err(_) => return SessionEndReason::Timeout("Welcome"),
     };
-    if let Err(impostor) = check_name(&welcome.coordinator, &peer) {
+    if let Err(impostor) = check_name(&welcome.coordinator, peer) {
         tracing::warn!(reason = %impostor, "rejected a coordinator");
         return impostor;
     }
