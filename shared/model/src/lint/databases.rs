@@ -167,7 +167,7 @@ impl DatabaseUsageLinter<'_> {
             {
                 let read = match kind {
                     DatabaseKind::Postgres => {
-                        "traffic is unencrypted, and the password is sent in clear text if the server requests it"
+                        "the server is not verified, and receives the password in clear text if it requests that"
                     }
                     DatabaseKind::Sqlserver => {
                         "all traffic except the login is unencrypted, as is the login on servers older than Windows Server 2016"
