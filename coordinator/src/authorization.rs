@@ -141,7 +141,7 @@ pub static PERMISSION_RULES: [PermissionRule; 27] = [
         "Start: accepting data loss",
         OperatorRole::Operator,
         PermissionScope::Runbook,
-        "the same with `--accept-data-loss`",
+        "the same, or `skip`, with `--accept-data-loss`",
     )),
     row(
         OperatorApiCall::Schedule,

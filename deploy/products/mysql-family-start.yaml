@@ -12,8 +12,9 @@ prechecks:
   - name: Check that the primary has lost no commit that a replica has
     on: old.db
     mysql.state: { servers: "${all_addresses}", expect: "!has_lost_commits" }
-    refuse: Run "baton failover ${group.name} --accept-data-loss", and then rejoin ${old.name}. Set sync-binlog=1 on all servers
-    guard: lost-commits
+    refuse: >-
+      Let that replica apply its relay log, run "baton failover ${group.name} --accept-data-loss", and then rejoin ${old.name}.
+      If the replica cannot, stop its server, start ${old.name}, and give the replica a new copy. Set sync-binlog=1 on all servers
 steps:
   - { name: Make the primary writable, on: old.db, mysql.start: { semi_sync: "${sampled_semi_sync}", asynchronous: "${input.emergency}" } }
   - hook: after_promote

@@ -22,9 +22,13 @@ pub struct RunControlCommand {
 
 impl RunControlCommand {
     /// Builds the button's command from a command that the coordinators list as available for the run. Returns `None`
-    /// for an override of a safety check whose name cannot be parsed. The operator must then use the CLI for that
-    /// override.
+    /// for a skip that can lose data, because a button must not give that consent, and for an override of a safety check
+    /// whose name cannot be parsed. The operator must then use the CLI.
     pub fn from_offered(offered: &AvailableRunCommandView, run: &RunId) -> Option<Self> {
+        if offered.command.contains(" --accept-data-loss ") {
+            return None;
+        }
+
         let is_override = offered.verb == "override";
         Some(Self {
             verb: offered.verb.clone(),
@@ -136,5 +140,11 @@ mod tests {
         assert_ne!(id(&retry, "a", ""), id(&retry, "b", ""));
         assert_ne!(id(&retry, "a", ""), id(&abort, "a", ""));
         assert_eq!(id(&retry, "a", "").len(), 32);
+    }
+
+    #[test]
+    fn skip_that_can_lose_data_gets_no_button() {
+        let skip = offered("skip", " 2 --accept-data-loss");
+        assert_eq!(RunControlCommand::from_offered(&skip, &"pom-17".parse().unwrap()), None);
     }
 }

@@ -26,7 +26,7 @@ mod open_runs;
 mod safeguards;
 
 pub use open_runs::{check_automatic_skip, check_passed_primary, check_skip};
-pub use safeguards::check_skipped_safeguard;
+pub use safeguards::{check_skipped_safeguard, skip_risk};
 
 /// The loss that the group file accepts in an automatic failover.
 #[derive(Debug, Clone, Copy)]
@@ -128,11 +128,6 @@ fn overwrite_risk(
     } else {
         Some("and no sample shows that it is a standby without writes of its own".to_owned())
     }
-}
-
-/// Whether the operator started the run with `--accept-data-loss`.
-fn has_accepted_loss(plan: &ExecutionPlan) -> bool {
-    plan.scope.get("accepted_data_loss").is_some_and(|flag| *flag == true)
 }
 
 fn runs(step: &PlanStep, capability: Capability) -> bool {

@@ -14,6 +14,8 @@ use baton_model::{
     view::AvailableRunCommandView,
 };
 
+use crate::admission::consent;
+
 /// If a step has failed on several hosts, offer a separate skip command for at most this many of them.
 const MAX_HOSTS_PER_STEP: usize = 3;
 
@@ -87,7 +89,13 @@ fn skip_commands(run: &Run, blocker: &RunBlocker) -> Vec<AvailableRunCommandView
     let role = if matches!(work, Some(StepOperation::Approval { .. })) { "approver" } else { "operator" };
     let skip = |host: Option<&HostName>, description: &str| {
         let offered = command_view(run, "skip", Some(&blocker.step), host, description);
-        AvailableRunCommandView { role: role.to_owned(), ..offered }
+        let offered = AvailableRunCommandView { role: role.to_owned(), ..offered };
+        let Some(risk) = consent::skip_risk(run, &blocker.step, host) else { return offered };
+        AvailableRunCommandView {
+            command: offered.command.replace(" --reason …", " --accept-data-loss --reason …"),
+            says: format!("skip the step, which can lose data: {risk}"),
+            ..offered
+        }
     };
     let others_running = state.is_some_and(|state| state.tasks.iter().any(|task| !task.status.is_finished()));
     if blocker.hosts.is_empty() || !others_running {

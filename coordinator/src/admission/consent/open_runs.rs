@@ -14,7 +14,7 @@ use baton_model::{
     time::Moment,
 };
 
-use super::{AdvanceConsent, has_accepted_loss, hosts_without_fence, is_power_off, unfenced_hosts};
+use super::{AdvanceConsent, hosts_without_fence, is_power_off, unfenced_hosts};
 use crate::state::definitions;
 
 /// A run that moves the role, and is not being aborted.
@@ -56,7 +56,7 @@ impl<'s> OpenMove<'s> {
         let has_limit = || definitions::group_of(group).is_ok_and(|own| AdvanceConsent::of(&own, true).is_some());
         // Admission has asked every forced run for a proof or consent.
         let has_consent = run.plan.kind == RunbookKind::Forced
-            || has_accepted_loss(&run.plan)
+            || run.plan.scope.get("accepted_data_loss").is_some_and(|flag| *flag == true)
             || (run.cause.is_some() && has_limit());
         if !has_data || has_consent || run.plan.verifies_no_loss() || run.plan.is_stateless() {
             return Ok(());

@@ -4,48 +4,31 @@
 use baton_engine::{
     command::TaskSelector,
     progress,
-    state::{ReplicatedState, TaskStatus},
+    state::{ReplicatedState, Run, TaskState, TaskStatus},
 };
 use baton_model::{
-    action::{ActionSpec, Capability},
-    ids::RunId,
+    action::{Action, ActionEffect, Capability},
+    ids::{HostName, RunId, StepId},
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, PlannedTask, RunbookKind, StepCondition},
     runbook::ADOPT,
 };
 
-use super::has_accepted_loss;
+use super::runs;
 
 /// Refuses to skip a task that may be all that keeps the run from losing data.
 pub fn check_skipped_safeguard(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> Result<(), Fault> {
-    let Some(run) = state.runs.get(id).filter(|run| !run.phase.is_abort() && !run.phase.is_finished()) else {
-        return Ok(());
-    };
-    let plan = &run.plan;
-    if has_accepted_loss(plan) || plan.is_stateless() {
-        return Ok(());
-    }
-
-    let selected = match target.step {
-        Some(_) => run.current_steps(),
+    let Some(run) = state.runs.get(id) else { return Ok(()) };
+    let selected = match &target.step {
+        Some(named) => Vec::from_iter(run.current_steps().into_iter().filter(|step| step == named)),
         None => progress::blockers(run, state.level).into_iter().map(|blocker| blocker.step).collect(),
     };
-    for step in plan.steps().filter(|step| selected.contains(&step.id)) {
-        let has_succeeded = |task: &PlannedTask| {
-            let mut own = run.steps.get(&step.id).into_iter().flat_map(|step| &step.tasks);
-            own.any(|own| {
-                own.host == task.host && matches!(own.status, TaskStatus::Ended { outcome } if outcome.is_success())
-            })
-        };
-        let mut skipped =
-            step.tasks().iter().filter(|task| target.covers(&step.id, &task.host) && !has_succeeded(task));
 
-        if let Some(risk) =
-            skipped.find_map(|task| move_risk(plan, step, task).or_else(|| overwrite_risk(plan, step, task)))
-        {
+    for step in selected {
+        if let Some(risk) = skip_risk(run, &step, target.host.as_ref()) {
             return Err(Fault::new(
                 btn::LOSS_NOT_ACCEPTED,
-                format!("skipping step {} of {id} can lose data: {risk}.", step.id),
+                format!("skipping step {step} of {id} can lose data: {risk}."),
                 "Remove the cause and retry the step, abort the run, or skip it with --accept-data-loss.",
             ));
         }
@@ -53,38 +36,67 @@ pub fn check_skipped_safeguard(state: &ReplicatedState, id: &RunId, target: &Tas
     Ok(())
 }
 
-/// A check or a database action passes on a retry once its work is done, so a skip is never just "done by hand".
+/// Returns how a skip of the step, on one or all of its hosts, can lose data. Consent at the run's start does not count,
+/// because it concerned other data.
+pub fn skip_risk(run: &Run, id: &StepId, host: Option<&HostName>) -> Option<String> {
+    let plan = &run.plan;
+    if run.phase.is_abort() || run.phase.is_finished() || plan.is_stateless() {
+        return None;
+    }
+
+    let step = plan.steps().find(|step| step.id == *id)?;
+    let is_success = |task: &&TaskState| matches!(task.status, TaskStatus::Ended { outcome } if outcome.is_success());
+    let succeeded = Vec::from_iter(run.steps.get(id).into_iter().flat_map(|step| &step.tasks).filter(is_success));
+    let is_skipped = |task: &&PlannedTask| {
+        host.is_none_or(|host| *host == task.host) && succeeded.iter().all(|own| own.host != task.host)
+    };
+    let mut skipped = step.tasks().iter().filter(is_skipped);
+    skipped.find_map(|task| move_risk(plan, step, task).or_else(|| overwrite_risk(plan, step, task)))
+}
+
+/// A check or a database action passes on a retry once its work is done, so its skip never means "done by hand".
 fn move_risk(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask) -> Option<String> {
     let (old, spec) = (&plan.old, task.spec());
     let new = plan.new.as_ref().filter(|_| plan.transfer_stage().is_some() && plan.runbook.as_str() != ADOPT)?;
+    let member = plan.member_of(&task.host);
 
-    let is_proof = if plan.verifies_no_loss() {
+    let is_proof = if spec.has(Capability::SecuresCommits) {
+        // A failover's consent covers only the commits that no reachable server has.
+        member.as_ref() == Some(new) || (member.as_ref() == Some(old) && plan.is_before_transfer(step))
+    } else if plan.verifies_no_loss() {
         spec.has(Capability::PromotesWithProof)
-    } else if plan.kind == RunbookKind::Forced || plan.runs(Capability::DemotesOldPrimary) {
-        // Admission has asked for consent, or the servers refuse a move that loses data.
+    } else if plan.kind == RunbookKind::Forced || !plan.is_before_transfer(step) {
         false
+    } else if plan.runs(Capability::DemotesOldPrimary) {
+        // The servers refuse to lose a replicated commit. Only a check finds the data that is not replicated.
+        spec.effect == ActionEffect::Probing
     } else {
-        plan.is_before_transfer(step)
-            && plan.member_of(&task.host).is_none_or(|member| member == *old || member == *new)
-            && (spec.is_check() || uses_database(spec))
+        let is_involved = member.is_none_or(|member| member == *old || member == *new);
+        let uses_database = spec.acts_on_local_server() || spec.has(Capability::ConnectsToDatabase);
+        let is_check = spec.is_check() || Action::parse(&task.action, &task.params).is_ok_and(|own| own.is_check());
+        is_involved && (uses_database || (is_check && !is_precheck(plan, step)))
     };
     is_proof.then(|| format!("without it, nothing proves that {new} has every write that {old} has acknowledged"))
 }
 
-/// `saved_to` does not say which step saves the data, so any step counts that could.
+/// `saved_to` does not say which steps save the data, and a backup can depend on the result of any earlier step.
 fn overwrite_risk(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask) -> Option<String> {
-    let spec = task.spec();
-    let can_save = !spec.is_read_only()
-        && (uses_database(spec) || spec.has_any(&[Capability::RunsProgram, Capability::EditsFiles]));
+    if task.spec().manages_service() || task.spec().has(Capability::StopsProcesses) {
+        return None;
+    }
+    if is_precheck(plan, step) && step.register.is_none() {
+        return None;
+    }
 
-    let is_saved = |later: &&PlanStep| {
+    let relies_on_backup = |later: &&PlanStep| {
         later.overwrite.as_ref().is_some_and(|declared| declared.saved_to.is_some())
+            && !runs(later, Capability::SavesOverwrittenData)
             && !matches!(later.condition, StepCondition::Never(_))
     };
-    let overwrite = plan.steps().skip_while(|other| other.id != step.id).skip(1).find(is_saved)?;
-    can_save.then(|| format!("it may be the backup of the data that step {} overwrites", overwrite.id))
+    let overwrite = plan.steps().skip_while(|other| other.id != step.id).skip(1).find(relies_on_backup)?;
+    Some(format!("without it, the data that step {} overwrites may have no backup", overwrite.id))
 }
 
-fn uses_database(spec: &ActionSpec) -> bool {
-    spec.acts_on_local_server() || spec.has_any(&[Capability::ConnectsToDatabase, Capability::SecuresCommits])
+fn is_precheck(plan: &ExecutionPlan, step: &PlanStep) -> bool {
+    plan.stages.iter().filter(|stage| stage.precheck).flat_map(|stage| &stage.steps).any(|own| own.id == step.id)
 }

@@ -308,17 +308,21 @@ fn operator_skips_unfenced_primary_only_after_vouching() {
 #[test]
 fn skipping_step_that_keeps_data_needs_consent() {
     let wait = "on: new.db, wait.until: { argv: [/bin/caught-up] }";
-    let dump = "on: new.db, exec.run: { argv: [/bin/dump] }";
+    let dump = "on: 'host:db2', exec.run: { argv: [/bin/dump] }";
     let transfer = "role.transfer: {}";
-    let restore = "on: new.db, overwrites_data: true, saved_to: /backup, exec.run: { argv: [/bin/restore] }";
+    let restore = "on: 'host:db2', overwrites_data: true, saved_to: /backup, exec.run: { argv: [/bin/restore] }";
     let promote = "on: new.db, pg.promote: { server: 15/main, proof: {} }";
     let mysql_stop = "on: old.db, mysql.stop: { server: \
         { flavor: mysql, client: /bin/mysql, host: db1, user: baton, password: \"${secret('db')}\" } }";
-    let cases: [(&str, &[&str], bool); 9] = [
+    let mysql_catch_up =
+        mysql_stop.replace("old.db, mysql.stop: {", "new.db, mysql.catch_up: { old_primary: db1, servers: [db1],");
+    let cases: [(&str, &[&str], bool); 11] = [
         ("", &[wait, transfer], true),
         ("", &[mysql_stop, transfer], true),
+        ("", &[&mysql_catch_up, transfer], true),
         ("", &[promote, transfer], true),
         ("", &[dump, restore, transfer], true),
+        ("", &["on: 'host:db2', exec.check: { argv: [/bin/tables] }", dump, restore], true),
         ("", &[dump, transfer], false),
         ("", &[restore, transfer], false),
         ("", &["on: new.db, service.stop: { name: app }", restore, transfer], false),
@@ -332,6 +336,10 @@ fn skipping_step_that_keeps_data_needs_consent() {
         let step = fixture.run().current_steps().remove(0);
         let host = fixture.run().steps[&step].tasks[0].host.clone();
         fixture.finish_task(&step.0, host.as_str(), baton_model::outcome::TaskOutcome::Failed);
+
+        let offered = crate::views::run_commands::available_commands(fixture.run(), FeatureLevel::SUPPORTED);
+        let skip = offered.iter().find(|offered| offered.verb == "skip").expect("an offered skip");
+        assert_eq!(skip.command.contains(" --accept-data-loss "), needs_consent, "{list}");
 
         for step in [None, Some(step)] {
             let checked = check_skipped_safeguard(&fixture.state, &fixture.run, &TaskSelector { step, host: None });

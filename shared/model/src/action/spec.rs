@@ -103,8 +103,7 @@ pub enum Capability {
     PromotesWithProof,
     /// Moves the role together with the old primary, and fails without it.
     DemotesOldPrimary,
-    /// A planned move relies on it to lose no commit. Actions that connect to a database or use the local server need
-    /// not declare this.
+    /// A move relies on it to give the new primary every commit that is reachable, also in a failover.
     SecuresCommits,
     /// Can lose commits that the old primary acknowledged.
     LosesData,

@@ -222,7 +222,8 @@ impl HostAction for MySqlCatchUpParams {
             Some(missing) => {
                 let message = format!("{} cannot get {missing}", client.host);
                 let remedy = "Correct that, or fail over to a server that has these commits. To lose them, fail over \
-                              with --accept-data-loss and -i give_up=true, or skip this step if the role has moved.";
+                              with --accept-data-loss and -i give_up=true. If the role has moved, skip this step \
+                              with --accept-data-loss.";
                 return Err(Fault::new(btn::MYSQL_COMMITS_MISSING, message, remedy).into());
             }
         };

@@ -109,8 +109,8 @@ impl<'a> SlonyNodePair<'a> {
             let names: Vec<String> = coverage.describe_not_replicated(&node.database).collect();
             if !names.is_empty() {
                 let message = format!("{} has data that Slony does not replicate: {}", node.name, abbreviate(&names));
-                let remedy =
-                    "Add it to the replication set, then retry. To continue without that data, skip this step.";
+                let remedy = "Add it to the replication set, then retry. To continue without that data, skip this step \
+                     with --accept-data-loss.";
                 return Err(Fault::new(btn::NOT_REPLICATED, message, remedy));
             }
         }
@@ -120,7 +120,7 @@ impl<'a> SlonyNodePair<'a> {
         {
             let message = format!("{} has data that Slony does not replicate: {needed}", self.origin.0);
             let remedy = "Replace the subscriber's large objects with the origin's, then retry. To continue without \
-                          them, skip this step.";
+                          them, skip this step with --accept-data-loss.";
             return Err(Fault::new(btn::NOT_REPLICATED, message, remedy));
         }
         check_columns_match(self.origin.0, &self.origin.1, self.subscriber.0, &self.subscriber.1).await
