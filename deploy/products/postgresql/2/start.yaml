@@ -5,6 +5,9 @@ description: Start PostgreSQL on the member that has the primary role
 let:
   is_down: ${found == null || !found.replica.is_primary}
   needs_recovery: ${is_down && !is_shut_down}
+  has_streaming_standby: >-
+    ${states != null && group.others.exists(member,
+    member.database.name in states && states[member.database.name] != null && states[member.database.name].streaming)}
 blocks:
   point_standbys:
     steps:
@@ -26,4 +29,13 @@ steps:
   # They cannot connect before the server has started.
   - { include: point_standbys, when: is_shut_down }
   - hook: after_promote
+  # After a partition, a standby stays on its old connection until TCP's backoff ends. It must not count as lost, because
+  # nothing may be there to turn synchronous replication on again.
+  - { name: Read the replication connections, when: is_shut_down, on: [old.database, others.database], unreachable: skip, on_failure: continue, timeout: 5s, pg.state: {}, register: states }
+  - name: Wait for a standby to reconnect
+    when: is_shut_down && has_streaming_standby
+    on: old.database
+    on_failure: continue
+    retry: { attempts: 30, delay: 1s }
+    pg.state: { expect: size(standbys) > 0 }
   - { include: restore_synchronous, when: is_shut_down, on_failure: continue }

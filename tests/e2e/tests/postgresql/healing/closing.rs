@@ -203,6 +203,31 @@ mod long {
         });
     }
 
+    /// After a partition, TCP's backoff keeps the standby on its old connection for a while.
+    #[test]
+    fn restarted_primary_stays_synchronous_while_standby_reconnects() {
+        with_group(&manual(HealingOptions::pair()), |group| {
+            // The first time that Baton points a standby to its primary, the standby reconnects anyway.
+            group.run("rejoin", &["-i", "member=a2"])?;
+            let port = group.query(0, "SELECT client_port FROM pg_stat_replication")?;
+            group.isolate(0)?;
+            group.silence_connection(0, 1, port.parse()?)?;
+            group.wait_until_stopped(0)?;
+            group.end_faults()?;
+
+            poll_until(RECOVERY_TIMEOUT, "the restart", || group.query(0, "1"))?;
+            std::thread::sleep(Duration::from_secs(10));
+            group.sql(1, "SELECT pg_terminate_backend(pid) FROM pg_stat_wal_receiver")?;
+
+            ensure!(group.wait_for_writer()? == 0, "the primary has moved");
+            ensure!(
+                group.query(0, "current_setting('synchronous_standby_names') <> ''")? == "true",
+                "it is asynchronous"
+            );
+            Ok(())
+        });
+    }
+
     #[test]
     fn primary_starts_again_if_unfinished_stop_hangs() {
         with_group(&manual(HealingOptions::default()), |group| {
