@@ -127,6 +127,8 @@ mod long {
             let is_program = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o100 != 0;
             paths.map(|(_, path)| (path.strip_prefix(root.path()).unwrap().to_owned(), is_program(&path))).collect()
         };
-        assert_eq!(&files(released()) - &files(generated()), BTreeSet::new());
+        // It allowed the client any arguments. The changelog names its replacement.
+        let removed = BTreeSet::from([(PathBuf::from("samples/mariadb/policy.toml"), false)]);
+        assert_eq!(&files(released()) - &files(generated()), removed);
     }
 }
