@@ -31,6 +31,7 @@ rows! {
     pg_stop_and_start_are_idempotent("pg.stop", "pg.start");
     maintenance_checks_change_nothing("pg.check_restart", "pg.check_databases", "pg.check_consumers");
     pg_shut_down_keeps_the_role("pg.shut_down");
+    pg_finish_shutdown_stops_only_a_stopping_primary("pg.finish_shutdown");
     pg_sync_slots_is_idempotent("pg.sync_slots");
     pg_maintenance_is_idempotent("pg.restart", "pg.archive", "pg.set_password");
     pg_checks_and_synchronous_replication_are_idempotent("pg.state", "pg.ready", "pg.check_login", "pg.synchronous");
@@ -337,6 +338,26 @@ async fn pg_shut_down_keeps_the_role(shut_down: &'static str) {
 
     agent.prepare(shut_down, &params).await;
     assert!(pair.a.postmaster().is_none() && !pair.a.data().join("standby.signal").exists());
+}
+
+async fn pg_finish_shutdown_stops_only_a_stopping_primary(finish: &'static str) {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, params) = (pair.agent(), json!({ "server": pair.a.location() }));
+    let session = pair.a.client().await.expect("a session");
+    session.batch_execute("CREATE UNLOGGED TABLE cache AS SELECT 1").await.expect("a table");
+    assert_eq!(agent.perform("1", finish, &params).await.outcome, TaskOutcome::Unchanged);
+
+    // A smart shutdown waits for the session.
+    let postmaster = std::fs::read_to_string(pair.a.data().join("postmaster.pid")).expect("a pid file");
+    let pid = postmaster.lines().next().expect("a pid");
+    assert!(Command::new("kill").args(["-TERM", pid]).status().expect("kill").success());
+    while pair.a.client().await.is_ok() {}
+    agent.prepare(finish, &params).await;
+    assert!(pair.a.postmaster().is_none());
+
+    agent.prepare("pg.start", &json!({ "server": pair.a.location(), "role": "primary" })).await;
+    let rows = pair.a.client().await.expect("a session").query("TABLE cache", &[]).await.expect("the table");
+    assert_eq!(rows.len(), 1);
 }
 
 async fn pg_checks_and_synchronous_replication_are_idempotent(

@@ -164,6 +164,7 @@ actions! { $
     PgReadTls(pg::PgReadTlsParams),
     PgInheritTls(pg::PgInheritTlsParams),
     PgShutDown(pg::PgShutDownParams),
+    PgFinishShutdown(pg::PgFinishShutdownParams),
     PgCheckConsumers(pg::PgCheckConsumersParams),
     PgCheckLogin(pg::PgCheckLoginParams),
     PgSetPassword(pg::PgSetPasswordParams),

@@ -171,6 +171,10 @@ impl LocalPgServerStatus {
         self.lock.status == "stopping"
     }
 
+    pub fn is_stopping_primary(&self) -> bool {
+        self.mode() == PgServerMode::Writable && self.is_stopping()
+    }
+
     pub fn is_stopping_standby(&self) -> bool {
         self.mode() == PgServerMode::ReadOnly && self.is_stopping()
     }

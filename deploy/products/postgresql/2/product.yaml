@@ -139,6 +139,7 @@ blocks:
   check_unreplicated: { steps: [] }
   carry_tls: { steps: [] }
   inherit_tls: { steps: [] }
+  finish_shutdown: { steps: [] }
   check_consumers: { steps: [] }
   check_reconnection: { steps: [] }
   prepare_standbys: { steps: [] }
@@ -323,6 +324,9 @@ cases:
         steps:
           - { name: Read the TLS options of replication, on: old.database, unreachable: skip, on_failure: continue, timeout: 5s, pg.read_tls: {}, register: tls }
           - { name: Give the server those TLS options, on: input.member.database, pg.inherit_tls: { source: "${tls}" } }
+      finish_shutdown:
+        steps:
+          - { name: Finish a shutdown that is in progress, on: old.database, on_failure: continue, pg.finish_shutdown: {} }
   - when: vars.timing == 'fast'
     replication: { fencing: quorum }
     automatic: { for: 1ms, unreachable_after: 750ms }

@@ -18,6 +18,7 @@ blocks:
         timeout: 10s
         pg.follow: { upstream: "${current_upstream}" }
 steps:
+  - include: finish_shutdown
   - { name: Read the server state, on: old.database, on_failure: continue, timeout: 5s, replica.status: {}, register: found }
   - { name: Start the server as a standby, when: needs_recovery, on: old.database, timeout: 1h, pg.start: { role: standby } }
   - { name: Read the final position of the server, when: needs_recovery, on: old.database, timeout: 1h, replica.stop_replication: {} }

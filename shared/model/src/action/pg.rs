@@ -479,6 +479,15 @@ params! {
 }
 
 params! {
+    /// If a primary with unlogged tables has begun to shut down, completes that as a fast shutdown.
+    ///
+    /// Use it before `pg.start`, which would force crash recovery and so empty those tables. The server is killed a
+    /// second after its shutdown checkpoint, or after half of the step's timeout.
+    PgFinishShutdownParams {}
+    "pg.finish_shutdown", Transient, level: 10, timeout: 120, [UsesLocalServer, LinuxOnly];
+}
+
+params! {
     /// After a failover, lists the permanent logical slots whose consumers may have changes that this server lacks.
     ///
     /// - Registers: `slots`, or nothing if there are none. With `keep: consumers_ahead`, they raise an alert.

@@ -159,6 +159,7 @@ impl ModelServers {
             Action::PgReadTls(_) => return Ok(json!({ "options": {} })),
             Action::PgCheckLogin(_)
             | Action::PgCheckUnreplicated(_)
+            | Action::PgFinishShutdown(_)
             | Action::PgInheritTls(_)
             | Action::PgArchive(_) => {}
             Action::PgStop(_) | Action::ReplicaStop(_) => return Ok(json!({ REPLICA_KEY: self.stop(host) })),

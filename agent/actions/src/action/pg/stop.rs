@@ -32,6 +32,7 @@ use crate::{
     },
 };
 
+mod finish;
 mod sessions;
 
 /// During a shutdown, a walsender that has WAL to send is terminated if it makes no progress for this long. A hung
@@ -314,13 +315,7 @@ async fn shut_down_cleanly(
             return Err(Fault::new(btn::PG_STOP_TIMED_OUT, message, remedy).into());
         }
         status = server.inspect(context.lookup_timeout()).await?;
-        for stuck in senders.find_stalled(&status.control, &status.processes, Instant::now()) {
-            context.output().line(format!(
-                "terminating walsender {stuck}, whose standby has stopped receiving WAL: {}",
-                stuck.arguments.join(" ")
-            ));
-            server.signal_process(&stuck, Signal::TERM)?;
-        }
+        senders.terminate_stalled(server, &status, context)?;
         if kill_at.is_none()
             && let Some(mut session) = sessions.find_stuck(&status.processes, Instant::now())
         {
@@ -407,6 +402,22 @@ struct WalSenderTracker {
 }
 
 impl WalSenderTracker {
+    fn terminate_stalled(
+        &mut self,
+        server: &LocalPgServer,
+        status: &LocalPgServerStatus,
+        context: &ActionContext,
+    ) -> Result<(), Fault> {
+        for stuck in self.find_stalled(&status.control, &status.processes, Instant::now()) {
+            context.output().line(format!(
+                "terminating walsender {stuck}, whose standby has stopped receiving WAL: {}",
+                stuck.arguments.join(" ")
+            ));
+            server.signal_process(&stuck, Signal::TERM)?;
+        }
+        Ok(())
+    }
+
     /// Returns the walsenders that are hung.
     ///
     /// Walsenders are legitimately idle while the server writes the shutdown checkpoint. Terminating one during that

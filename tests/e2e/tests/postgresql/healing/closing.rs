@@ -203,6 +203,21 @@ mod long {
         });
     }
 
+    #[test]
+    fn start_during_shutdown_keeps_unlogged_tables() {
+        with_group(&manual(HealingOptions::pair()), |group| {
+            group.sql(0, "CREATE UNLOGGED TABLE cache AS SELECT 1")?;
+            // A smart shutdown waits for this session.
+            let _session = group.runtime.block_on(group.servers[0].client())?;
+            let pid = group.query(0, "split_part(pg_read_file('postmaster.pid'), chr(10), 1)")?;
+            ensure!(std::process::Command::new("kill").args(["-TERM", &pid]).status()?.success());
+
+            group.run("start", &[])?;
+            ensure!(group.query(0, "SELECT count(*) FROM cache")? == "1", "the unlogged table is empty");
+            group.check_commits(0)
+        });
+    }
+
     /// After a partition, TCP's backoff keeps the standby on its old connection for a while.
     #[test]
     fn restarted_primary_stays_synchronous_while_standby_reconnects() {
