@@ -172,7 +172,7 @@ impl LocalPgServerStatus {
     }
 
     pub fn is_stopping_primary(&self) -> bool {
-        self.mode() == PgServerMode::Writable && self.is_stopping()
+        self.mode() == PgServerMode::Writable && self.is_stopping() && self.postmaster().is_some()
     }
 
     pub fn is_stopping_standby(&self) -> bool {
