@@ -313,7 +313,7 @@ test("data loss requires typing the group name, and irreversible actions need co
   await name.fill("billing");
   await start.click();
   await state("Halted");
-  await page.getByText('by typing "billing"').waitFor();
+  await page.getByText('accepted data loss by typing "billing"').waitFor();
   await page.getByLabel(WHY).fill("only a trial");
   await press("Abort…");
   await heading("billing-1: Abort?");
@@ -348,12 +348,10 @@ test("a switchover meant for later never starts now, with or without JavaScript"
     await button("Plan again").click();
     await button("Schedule switchover").waitFor();
     await own.goBack();
-    // The browser restores the time without an input event.
-    await until("the restored time", async () => (await time.inputValue()) === `${day} 02:00`);
-    if (await button("Start switchover").count()) {
-      await button("Start switchover").click();
-      await own.getByText("the options differ").waitFor();
-    }
+    // Some browsers restore the time, without an input event.
+    await time.evaluate((field, value) => { field.value = value; }, `${day} 02:00`);
+    await button("Start switchover").click();
+    await own.getByText("the options differ").waitFor();
     await own.context().close();
   }
   assert.equal(world.json("runs", "voice").length, runs);
