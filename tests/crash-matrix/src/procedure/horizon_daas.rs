@@ -113,12 +113,21 @@ pub async fn build(
     Ok(Box::new(horizon))
 }
 
-/// Boots the crashed Horizon server (appliance) with all its services, and starts its Baton agent.
+/// Boots the crashed Horizon server (appliance) with all its services, and waits until its Baton agent has stopped them.
 async fn boot_lost_appliance(lab: &mut HorizonInstallation, organization: HorizonOrganization) -> Result<()> {
     let a = lab.world.appliance(organization, PositionInAppliancePair::A).clone();
     lab.world.boot(&a, ApplianceBootOptions::EVERYTHING).await?;
     lab.cluster.start_agent(lab.world.registry(), &a.name)?;
-    lab.cluster.wait_for_agents(&[&a.name], SHORT_TIMEOUT)
+    lab.cluster.wait_for_agents(&[&a.name], SHORT_TIMEOUT)?;
+
+    poll_until(STABILIZE_TIMEOUT, "fencing of the replaced appliance", || {
+        let effects = lab.world.effects(&a)?;
+        for service in ApplianceService::ALL {
+            let last = effects.iter().rfind(|effect| effect.subject == service.name());
+            ensure!(last.is_some_and(|effect| effect.verb.starts_with("stop")), "{last:?}");
+        }
+        Ok(())
+    })
 }
 
 async fn stop_services(lab: &HorizonInstallation, organization: HorizonOrganization) -> Result<()> {

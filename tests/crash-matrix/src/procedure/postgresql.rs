@@ -349,6 +349,7 @@ impl RunbookFixture for PostgresFixture {
             "BTN-0839", // pg_rewind loses its source.
             "BTN-0840", // The upstream is down.
             "BTN-0841", // A synchronous standby is down.
+            "BTN-0846", // The standby does not start, because it is killed or started at the same time.
         ]
     }
 
