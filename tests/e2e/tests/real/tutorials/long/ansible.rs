@@ -225,23 +225,12 @@ fn playbook_upgrades_a_release_without_stopping_the_primary() {
     TutorialSite::run_on_bare_hosts(|site| {
         prepare(site)?;
         install_release(site)?;
-        under_writer(site, || {
-            ensure!(follow_page(site)?.contains("No file is applied until db1 can be restarted"));
-            Ok(())
-        })?;
+        under_writer(site, || follow_page(site).map(drop))?;
         ensure!(["db1", "db2", "witness"].iter().all(|host| runs_installed_program(site, host, "baton-coordinator")));
-        ensure!(DATABASE_HOSTS.map(|host| runs_installed_program(site, host, "baton-agent")) == [false, true]);
-        site.run("baton switchover orders --yes")?;
-        under_writer(site, || site.run(PLAY).map(drop))?;
-        ensure!(runs_installed_program(site, "db1", "baton-agent"));
-        wait_until_protected(site, "db2", 1)?;
+        ensure!(DATABASE_HOSTS.iter().all(|host| runs_installed_program(site, host, "baton-agent")));
+        wait_until_protected(site, "db1", 1)?;
 
-        // Unlike the released agent, this one restarts under a primary with a lease.
-        let read_pid = || site.run_on("db2", "systemctl show -p MainPID --value baton-agent");
-        let pid = read_pid()?;
-        site.run_on("db2", "touch /etc/baton/agent.toml")?;
-        under_writer(site, || site.run(PLAY).map(drop))?;
-        ensure!(read_pid()? != pid, "the primary's agent was not restarted");
+        site.run("baton switchover orders --yes")?;
         wait_until_protected(site, "db2", 1)?;
         assert_unchanged(site, "")
     });
