@@ -125,6 +125,7 @@ mod long {
             UNION ALL SELECT sql_mode FROM information_schema.triggers WHERE trigger_schema = 'shop'";
         let before = db.sql(0, modes);
         db.sql(1, "INSERT INTO shop.orders (id, note) VALUES (1000000, 'errant')");
+        db.group.wait_for_assessment(1, "not_ready", "errant");
 
         assert_exit(&db.group.rejoin(1), 0);
         assert_eq!(db.sql(1, "SELECT COUNT(*) FROM shop.orders WHERE id = 1000000"), "0");
