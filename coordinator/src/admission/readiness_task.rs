@@ -369,8 +369,14 @@ impl RunbookReadinessChecker {
         let group = state.groups.get(name)?;
         let definition = definitions::group_of(group).ok()?;
         let admission = self.admission();
-        let refusal =
-            |plan: &ExecutionPlan| admission.check_cached(plan, RunTrigger::Operator).first_blocker_or_unready_target();
+        let refusal = |plan: &ExecutionPlan| {
+            let mut decision = admission.check_cached(plan, RunTrigger::Operator);
+            // Like consent to data loss, the word that the primary is off is given when a failover starts.
+            if plan.is_failover() {
+                decision.blockers.retain(|fault| fault.code != btn::OLD_PRIMARY_UNFENCED);
+            }
+            decision.first_blocker_or_unready_target()
+        };
         let mut dry_runs: BTreeMap<&RunbookName, Result<RunbookReadinessPlan, String>> = BTreeMap::new();
         for runbook in group.definition.runbooks.keys() {
             let plan = || readiness::plan(&state, &definition, runbook, refusal, self.proposer.now());
