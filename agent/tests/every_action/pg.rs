@@ -351,7 +351,8 @@ async fn pg_finish_shutdown_stops_only_a_stopping_primary(finish: &'static str) 
     let postmaster = std::fs::read_to_string(pair.a.data().join("postmaster.pid")).expect("a pid file");
     let pid = postmaster.lines().next().expect("a pid");
     assert!(Command::new("kill").args(["-TERM", pid]).status().expect("kill").success());
-    while pair.a.client().await.is_ok() {}
+    let refusal = async { while pair.a.client().await.is_ok() {} };
+    tokio::time::timeout(SHORT.to_std(), refusal).await.expect("the server refuses new sessions");
     agent.prepare(finish, &params).await;
     assert!(pair.a.postmaster().is_none());
 

@@ -371,7 +371,7 @@ impl RunbookReadinessChecker {
         let admission = self.admission();
         let refusal = |plan: &ExecutionPlan| {
             let mut decision = admission.check_cached(plan, RunTrigger::Operator);
-            // Like consent to data loss, the word that the primary is off is given when a failover starts.
+            // The operator confirms that the primary is off when starting the failover, so that is no readiness problem.
             if plan.is_failover() {
                 decision.blockers.retain(|fault| fault.code != btn::OLD_PRIMARY_UNFENCED);
             }
