@@ -1,13 +1,14 @@
 //! Runs openraft's storage test suite against each configuration of the store and state machine.
 
 use openraft::StorageError;
+use openraft::storage::RaftStateMachine;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use crate::disk::SimulatedDisk;
 use crate::machine::StateMachine;
 use crate::options::StorageOptions;
-use crate::raft::{RaftRuntime, RaftTypes};
+use crate::raft::{RaftRuntime, RaftTypes, SnapshotMeta};
 use crate::store::LogStore;
 use crate::{AppliedEntry, RaftApplication};
 
@@ -73,4 +74,22 @@ mod long {
     async fn openraft_storage_suite_passes_with_inline_commits() {
         run_suite(|_| StorageOptions::backend(SimulatedDisk::default().open()).inline_commit()).await;
     }
+}
+
+#[tokio::test]
+async fn unreadable_snapshot_leaves_stored_one_in_place() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let store = LogStore::open(StorageOptions::file(directory.path().join("log.redb"))).expect("a new store opens");
+    let mut machine = StateMachine::new(CounterRaftApplication::default(), store.clone());
+    let mut install = async |index: u64, bytes: &'static [u8]| {
+        let last_log_id = Some(openraft::testing::log_id::<RaftTypes<RaftRuntime>>(1, 1, index));
+        let meta = SnapshotMeta { last_log_id, last_membership: Default::default() };
+        RaftStateMachine::<RaftTypes<RaftRuntime>>::install_snapshot(&mut machine, &meta, bytes.into()).await
+    };
+
+    install(5, &[7; 8]).await.expect("the snapshot is installed");
+    install(9, b"from a later release").await.expect_err("the snapshot is refused");
+
+    let (_, stored) = store.load_snapshot().expect("the store is readable").expect("a snapshot");
+    assert_eq!(*stored, [7; 8]);
 }

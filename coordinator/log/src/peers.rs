@@ -249,11 +249,6 @@ impl<R: AsyncRuntime> RaftClient<R> {
     }
 }
 
-/// Ends just before openraft drops the call, so that a timeout still makes the next call try another address.
-fn deadline_of(option: &RPCOption) -> Duration {
-    option.hard_ttl() * 19 / 20
-}
-
 fn is_connection_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     let is_refused =
         error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
@@ -315,7 +310,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let request = CandidateRequest::new(request);
-        let deadline = deadline_of(&option);
+        let deadline = option.soft_ttl();
         // Read before the call, because this node sends appends of its own as soon as it has won.
         let (sent, own_silence) = (R::Instant::now(), self.peers.contact.silent_for());
         let response: VoteResponse<RaftTypes<R>> =
@@ -331,7 +326,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let request = CandidateRequest::new(request);
-        let deadline = deadline_of(&option);
+        let deadline = option.soft_ttl();
         self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.pre_vote(r).await }).await
     }
 
@@ -340,7 +335,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         request: TransferLeaderRequest<RaftTypes<R>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
-        let deadline = deadline_of(&option);
+        let deadline = option.soft_ttl();
         self.call(RPCTypes::TransferLeader, &request, deadline, |mut c, r| async move { c.transfer_leader(r).await })
             .await
     }
