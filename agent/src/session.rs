@@ -420,7 +420,11 @@ impl CoordinatorSession<'_> {
                     let answered = Vec::from_iter(groups.iter().filter(is_answered));
 
                     let confirmations = &self.options.confirmations;
-                    confirmations.record_response(sent_ms, reply.confirmation, groups.iter().cloned());
+                    confirmations.record_response(
+                        sent_ms,
+                        reply.confirmation.unwrap_or_default(),
+                        groups.iter().cloned(),
+                    );
                     host_state.record_evidence(|state, _| {
                         for group in answered {
                             state.record_epoch_answer(group, &from, voters, sent_ms);

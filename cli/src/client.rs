@@ -233,11 +233,7 @@ impl CoordinatorClient {
     /// Fetches a run with the full output of one task. Other tasks' output is truncated if the response would be too
     /// large.
     pub async fn run_with_output(&mut self, run: &RunId, step: &str, host: &HostName) -> Result<RunView, CliError> {
-        match self.get("run", &format!("{run} {step} {host}")).await {
-            // Older coordinators accept only the run ID.
-            Err(failure) if failure.fault.code == btn::INVALID_NAME => self.get("run", &run.to_string()).await,
-            result => result,
-        }
+        self.get("run", &format!("{run} {step} {host}")).await
     }
 
     pub async fn list<T: DeserializeOwned>(&mut self, kind: &str, group: &str) -> Result<T, CliError> {

@@ -152,8 +152,6 @@ pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<C
         BatonSubcommand::Adopt(command) => command.perform(session).await,
         BatonSubcommand::Run(command) => command.perform(session).await,
         BatonSubcommand::Schedule(command) => command.perform(session).await,
-        BatonSubcommand::Bookings(command) => command.perform(session).await,
-        BatonSubcommand::Unbook(command) => command.perform(session).await,
         BatonSubcommand::Drill(command) => command.perform(session).await,
         BatonSubcommand::Drain(command) => command.perform(session).await,
         BatonSubcommand::Rejoin(command) => command.perform(session).await,

@@ -277,7 +277,7 @@ mod tests {
     fn warning_in_generated_runbook_points_to_hook_in_group_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("orders.yaml");
-        let example = include_str!("../../deploy/products/postgresql/1/example.yaml");
+        let example = include_str!("../../deploy/products/postgresql/2/example.yaml");
         std::fs::write(
             &path,
             format!(

@@ -376,7 +376,7 @@ impl Loss<'_> {
         let trigger = if policy.is_some() { RunTrigger::Automatic } else { RunTrigger::Operator };
         let mut decision = self.observed.decide(state, &plan, trigger, &[]);
         // The command gets the override for this.
-        decision.blockers.retain(|fault| fault.code != btn::OLD_PRIMARY_UNFENCED);
+        decision.assume_primary_is_off();
         let target = plan.new.as_ref().ok_or_else(|| format!("runbook {runbook} has no target"))?;
         let sampled = self.observed.replication.get(target);
         let is_lost = |host: &HostName| !self.observed.is_connected(host);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use baton_log::{RaftLog, RaftNode, RaftOptions, StorageOptions, node_id};
+use baton_log::{LeadershipState, RaftLog, RaftNode, RaftOptions, StorageOptions, node_id};
 use baton_model::{
     group::AGENT_RECONNECT_TIME,
     time::{Moment, TimeSpan},
@@ -30,6 +30,7 @@ use baton_proto::v1::{
 };
 use baton_web::HostRoleProvider as _;
 use baton_wire::length::{COMPONENT_REPORTS_BYTES_MAX, FROM_AGENT_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, service::InterceptorLayer};
 use tonic_health::{ServingStatus, server::HealthReporter};
@@ -42,9 +43,14 @@ use crate::{
         peer::PeerApi,
     },
     cluster::{
-        backup, bootstrap, feature_upgrade::FeatureLevelUpgradeTask, leader_transfer::LeaderTransferTask,
-        membership_repair::MembershipRepairTask, missing_agent_transfer::MissingAgentTransferTask, quarantine,
-        recovery::ClusterRecovery, restore,
+        backup, bootstrap,
+        feature_upgrade::{FeatureLevelUpgradeTask, publish_live_leadership},
+        leader_transfer::LeaderTransferTask,
+        membership_repair::MembershipRepairTask,
+        missing_agent_transfer::MissingAgentTransferTask,
+        quarantine,
+        recovery::ClusterRecovery,
+        restore,
     },
     config::CoordinatorConfig,
     dispatch::dispatcher::{AgentTaskDispatcher, DispatcherDeps},
@@ -212,8 +218,12 @@ async fn serve(
     let dispatcher = AgentTaskDispatcher::new(deps, events, TimeSpan(config.delivery.unreachable_after_ms));
     let background = CancellationToken::new();
     let tasks = TaskSupervisor::new(stop.clone());
-    let leader_tasks =
+    let any_level =
         LeaderTaskDriver { supervisor: tasks.clone(), leadership: log.leadership(), stop: background.clone() };
+    any_level.start(FeatureLevelUpgradeTask { log: log.clone(), proposer: proposer.clone() });
+    let (sender, leadership) = watch::channel(LeadershipState::default());
+    tasks.spawn("leadership", publish_live_leadership(log.clone(), sender, background.clone()));
+    let leader_tasks = LeaderTaskDriver { supervisor: tasks.clone(), leadership, stop: background.clone() };
     leader_tasks.start(dispatcher);
     leader_tasks.start(lease_renewal_task);
     leader_tasks.start(HostLossMonitor(automatic_failover.clone()));
@@ -251,8 +261,7 @@ async fn serve(
         local_name: name.to_owned(),
         last_failure: None,
     });
-    let feature_upgrade = FeatureLevelUpgradeTask { log: log.clone(), proposer: proposer.clone() };
-    leader_tasks.start(feature_upgrade);
+
     let announcer = CoordinatorAddressAnnouncer {
         log: log.clone(),
         cluster: config.cluster.clone(),
@@ -265,7 +274,8 @@ async fn serve(
         connector: env.connector.clone(),
         announcer: announcer.clone(),
     };
-    leader_tasks.start(membership_repair);
+    // The coordinators may need it to reach each other.
+    any_level.start(membership_repair);
     let discovery =
         announcer.clone().run(env.connector.clone(), members.clone(), announcements.clone(), background.clone());
     tasks.spawn("peer discovery", discovery);

@@ -116,18 +116,20 @@ impl RaftProposer {
         self.write(&proposal).await
     }
 
-    /// Asks every coordinator for the feature level (Raft log format version) that it supports. Then raises the
-    /// cluster's level to the highest that all of them support.
+    /// Asks every coordinator for the feature level that it supports, and raises the cluster's as far as they allow.
     pub async fn raise_level(&self) -> Result<MemberFeatureLevels, ProposalError> {
         let levels = self.reachability.snapshot().await.levels;
-        if let Some(level) = levels.common().filter(|common| *common > self.level()) {
+        let members = self.log.status().members;
+        let voters =
+            Vec::from_iter(members.values().filter(|member| member.voter).map(|member| member.node.name.as_str()));
+
+        if let Some(level) = levels.attainable(&voters).filter(|attainable| *attainable > self.level()) {
             let author = ChangeAuthor {
                 who: self.local_actor(),
                 when: self.now(),
-                why: format!("supported by every coordinator: {levels}"),
+                why: format!("the coordinators support: {levels}"),
             };
-            // Write directly, without the feature level check, because every coordinator has just confirmed that it
-            // supports the new level.
+            // The feature level check would ask the coordinators again.
             self.write(&Proposal { author, request: None, command: LogCommand::RaiseLevel { level } }).await?;
             tracing::info!(%level, "raised the cluster's feature level");
         }
@@ -146,7 +148,7 @@ impl RaftProposer {
         if self.level() >= FeatureLevel::SUPPORTED {
             return Ok(());
         }
-        self.require_level(level::required_for_proposal(proposal)).await
+        self.require_level(level::required_for_proposal(proposal).max(FeatureLevel::OLDEST_LIVE)).await
     }
 
     /// Tries to raise the cluster's feature level (Raft log format version) if it is below `needed`. Fails if it is
@@ -261,21 +263,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unreachable_learner_blocks_commands_that_need_new_features() {
+    async fn unreachable_learner_blocks_only_the_newest_level() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = cluster_of_one(directory.path()).await;
         // The learner never responds. It is still a member, and will read the log when it starts.
         log.add_learner(2, node("c2"), Duration::from_secs(5)).await.expect("a member");
         assert_eq!(log.status().members.len(), 2);
         let proposer = RaftProposer::standalone(log.clone(), "c1");
-        let before = *log.applied().borrow();
-        let refused = propose_newest_command(&proposer).await.expect_err("refused").to_string();
+        let refused = proposer.require_level(FeatureLevel::SUPPORTED).await.expect_err("refused").to_string();
         for expected in ["BTN-0188", "c2 is unreachable", "docs/how-to/upgrade.md"] {
             assert!(refused.contains(expected), "no {expected:?} in {refused}");
         }
         assert!(!refused.contains("c1"), "{refused}");
-        assert_eq!((proposer.level(), *log.applied().borrow()), (FeatureLevel::FIRST, before));
-        // A command that the oldest Raft log format (the first feature level) supports is still committed.
+        assert_eq!(proposer.level(), FeatureLevel::OLDEST_LIVE);
+
         let known = LogCommand::RaiseGeneration { generation: 1 };
         assert_eq!(
             proposer.propose(proposer.local_actor(), "", None, known).await.expect("an answer"),

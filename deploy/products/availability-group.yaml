@@ -44,7 +44,6 @@ let:
   backup_name: ${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}
   full_backup: ${vars.share}${backup_name}.bak
   log_backup: ${vars.share}${backup_name}.trn
-  backups_to_restore: ["${full_backup}", "${log_backup}"]
 blocks:
   # Moving the role
   check_failover_right:
@@ -222,7 +221,11 @@ blocks:
       - name: Back up the transaction log of ${item} at the Primary node
         on: old.database
         mssql.backup: { database: "${item}", kind: log, path: "${log_backup}", copy_only: true }
-  apply_logs: { steps: [] }
+  # A scheduled log backup can run at any time after the full backup.
+  apply_logs:
+    steps:
+      - name: Restore the log backups of ${item} that were taken since the full backup
+        mssql.ag.apply_logs: { replicas: "${all_replicas}", database: "${item}" }
   restore_database:
     steps:
       - { name: "Remove ${item} from the availability group at the secondary node", mssql.ag.leave: { database: "${item}" } }
@@ -234,7 +237,7 @@ blocks:
       # shows whether the log backup was needed.
       - name: Restore ${item} without recovery at the secondary node
         overwrites_data: true
-        mssql.restore: { database: "${item}", paths: "${backups_to_restore}", replace: true, leave_out_unproven: true }
+        mssql.restore: { database: "${item}", paths: ["${full_backup}"], replace: true, leave_out_unproven: true }
       - include: apply_logs
   join:
     steps:
@@ -294,7 +297,12 @@ blocks:
       - { include: check_backup_right, for: "${restorable}", when: is_lost }
       - { include: check_can_restore, on: input.member.database, when: "size(restorable) > 0 && (!has(rejoining.lost) || size(rejoining.lost) > 0)" }
       - include: read_clock
-  demote: { steps: [] }
+  demote:
+    steps:
+      - name: Make the former primary a secondary, which closes its sessions
+        when: rejoining.role != 'SECONDARY'
+        on: input.member.database
+        mssql.ag.demote: { replicas: "${all_replicas}", primary: "${old.database.vars.instance}" }
   restore_lost:
     steps:
       - include: demote
@@ -309,55 +317,40 @@ blocks:
         overwrites_data: true
         mssql.ag.resume: { replicas: "${all_replicas}" }
         undo: ${undo}
-  require_secondaries: { steps: [] }
+  # The result replaces the failover's, so that a later run leaves the setting alone.
+  require_secondaries:
+    steps:
+      - name: Make commits wait for secondaries again, as before the failover
+        when: has(facts.forced) && has(facts.forced.required_synchronized_secondaries) && facts.forced.required_synchronized_secondaries != null
+        mssql.ag.require_secondaries: { replicas: "${all_replicas}", count: "${facts.forced.required_synchronized_secondaries}" }
+        keep: forced
+# A replica stays primary when one of its databases is damaged.
+components:
+  databases:
+    on: database
+    every: 10s
+    serves_clients: true
+    probe:
+      sql:
+        connection: ${own_connection}
+        sql: select d.name, d.state_desc from sys.databases d ${of_group} and d.state_desc <> 'ONLINE'
+        params: ["${vars.ag}"]
+        expect: ${no_rows}
+  # The service is only degraded: the other databases keep serving, and RESTRICTED_USER admits a database's owners.
+  # The name sorts after "databases", which would otherwise no longer be the default of objective.served_by.
+  primary-databases:
+    on: database
+    every: 10s
+    probe:
+      sql:
+        connection: ${own_connection}
+        sql: >-
+          select d.database_name, d.is_database_joined, b.user_access_desc, b.is_read_only from sys.dm_hadr_database_replica_cluster_states d
+          left join sys.databases b on b.group_database_id = d.group_database_id ${of_primary_replica}
+          and (d.is_database_joined = 0 or b.user_access_desc <> 'MULTI_USER' or b.is_read_only = 1)
+        params: ["${vars.ag}"]
+        expect: ${no_rows}
 cases:
-  - when: feature_level >= 9
-    let: { backups_to_restore: ["${full_backup}"] }
-    # A replica stays primary when one of its databases is damaged.
-    components:
-      databases:
-        on: database
-        every: 10s
-        serves_clients: true
-        probe:
-          sql:
-            connection: ${own_connection}
-            sql: select d.name, d.state_desc from sys.databases d ${of_group} and d.state_desc <> 'ONLINE'
-            params: ["${vars.ag}"]
-            expect: ${no_rows}
-      # The service is only degraded: the other databases keep serving, and RESTRICTED_USER admits a database's owners.
-      # The name sorts after "databases", which would otherwise no longer be the default of objective.served_by.
-      primary-databases:
-        on: database
-        every: 10s
-        probe:
-          sql:
-            connection: ${own_connection}
-            sql: >-
-              select d.database_name, d.is_database_joined, b.user_access_desc, b.is_read_only from sys.dm_hadr_database_replica_cluster_states d
-              left join sys.databases b on b.group_database_id = d.group_database_id ${of_primary_replica}
-              and (d.is_database_joined = 0 or b.user_access_desc <> 'MULTI_USER' or b.is_read_only = 1)
-            params: ["${vars.ag}"]
-            expect: ${no_rows}
-    blocks:
-      # A scheduled log backup can run at any time after the full backup.
-      apply_logs:
-        steps:
-          - name: Restore the log backups of ${item} that were taken since the full backup
-            mssql.ag.apply_logs: { replicas: "${all_replicas}", database: "${item}" }
-      # The result replaces the failover's, so that a later run leaves the setting alone.
-      require_secondaries:
-        steps:
-          - name: Make commits wait for secondaries again, as before the failover
-            when: has(facts.forced) && has(facts.forced.required_synchronized_secondaries) && facts.forced.required_synchronized_secondaries != null
-            mssql.ag.require_secondaries: { replicas: "${all_replicas}", count: "${facts.forced.required_synchronized_secondaries}" }
-            keep: forced
-      demote:
-        steps:
-          - name: Make the former primary a secondary, which closes its sessions
-            when: rejoining.role != 'SECONDARY'
-            on: input.member.database
-            mssql.ag.demote: { replicas: "${all_replicas}", primary: "${old.database.vars.instance}" }
   - when: feature_level >= 10
     # Without a cluster manager, a replaced primary is still primary when it returns.
     components:

@@ -1,6 +1,7 @@
 # The parts of tests/long, one function each. Each runs in a subshell.
 
-released='af1a27f 8625b53a cb1120f4 23d87247 99d06aab'
+# The last release.
+released=99d06aab
 
 long='test(/(^|::)long::/)'
 # These raise their priority, which would starve any other test.
@@ -38,8 +39,8 @@ run() { cargo fmt --all --check && run_tests "not $long"; }
 
 stories() { run_tests "$long & not ($healed | test(/::endurance::/))"; }
 
-# Builds a released commit's binaries from git history. The builds share their libraries, so the sources need fresh
-# timestamps.
+# Builds a released commit's binaries from git history. Its sources need fresh timestamps, because the next
+# release's build reuses the libraries.
 build_release() {
     folder=target/released/$1
     [ ! -x "$folder/programs/baton-agent" ] || [ ! -d "$folder/source" ] || return 0
@@ -60,14 +61,8 @@ build_release() {
 }
 
 upgrade() {
-    for commit in $released; do
-        build_release "$commit" || return
-        (
-            progress=${progress:+$progress.$commit}
-            export BATON_OTHER_PROGRAMS="$PWD/target/released/$commit/programs"
-            run_tests 'binary(system) & test(/(^|::)(rolling|mixed)::/)' --run-ignored all
-        ) || return
-    done
+    build_release "$released" && BATON_OTHER_PROGRAMS=$PWD/target/released/$released/programs \
+        run_tests 'binary(system) & test(/(^|::)(rolling|mixed)::/)' --run-ignored all
 }
 
 # Packages the binaries in $2 as target/fleet/$1, with the script $3.
@@ -86,8 +81,8 @@ fleet() {
     lint=$PWD/target/ansible-lint
     [ -x "$lint/bin/ansible-lint" ] || micromamba create --yes --quiet --prefix "$lint" --channel conda-forge ansible-lint || return
     (cd deploy/ansible && PATH=$lint/bin:$PATH ANSIBLE_HOME=$lint/home ansible-lint --offline) || return
-    last=target/released/${released##* }
-    programs && build_release "${released##* }" && package_for_fleet current "$BATON_TEST_PROGRAMS" deploy/package/build || return
+    last=target/released/$released
+    programs && build_release "$released" && package_for_fleet current "$BATON_TEST_PROGRAMS" deploy/package/build || return
     package_for_fleet released "$last/programs" "$last/source/deploy/package/build" || return
     BATON_PACKAGES=$PWD/target/fleet run_tests 'binary(real) & test(/::(ansible|power_fencing)::/)' --run-ignored all
 }

@@ -104,7 +104,7 @@ fn read_group(path: &Path, product: &str) -> anyhow::Result<Group> {
         let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
         anyhow::anyhow!("BTN-0482 cannot parse the group file:\n{}", faults.join("\n"))
     })?;
-    // An expanded group file lists its products with their versions, as in "postgresql@1, pgbouncer@1".
+    // An expanded group file lists its products with their versions, as in "postgresql@3, pgbouncer@1".
     let is_listed = |named: &str| named.split(", ").any(|id| id.split('@').next() == Some(product));
     match group.product.as_deref() {
         Some(named) if !is_listed(named) => {

@@ -286,7 +286,8 @@ mod tests {
             // The stored assignment says primary, but the role may have moved while the host was offline.
             let status = primary(&source).await;
             assert!(!status.primary && status.in_doubt, "{status:?}");
-            confirmations.record_response(host_state.now_ms(), None, ["g".parse().expect("a name")]);
+            let confirmation = baton_proto::v1::Confirmation { groups: vec!["g".to_owned()], ..Default::default() };
+            confirmations.record_response(host_state.now_ms(), confirmation, ["g".parse().expect("a name")]);
             clock.advance_ms(max_age.0 - 1);
             assert!(primary(&source).await.primary);
             clock.advance_ms(1);

@@ -25,14 +25,7 @@ pub struct RoleConfirmations(Arc<Mutex<BTreeMap<GroupName, u64>>>);
 impl RoleConfirmations {
     /// Records the response to a heartbeat sent at `sent_ms`. `reported` lists the groups that this host included in
     /// that heartbeat.
-    pub fn record_response(
-        &self,
-        sent_ms: u64,
-        response: Option<Confirmation>,
-        reported: impl IntoIterator<Item = GroupName>,
-    ) {
-        // An older coordinator does not say what it confirms, so any response counts as a confirmation.
-        let Some(response) = response else { return self.record(sent_ms, reported) };
+    pub fn record_response(&self, sent_ms: u64, response: Confirmation, reported: impl IntoIterator<Item = GroupName>) {
         // The response says how long ago a majority of the coordinators last agreed on the role. Subtract that from the
         // time the heartbeat was sent, not from the time the response arrived. The confirmation then never appears
         // newer than it is.
@@ -74,7 +67,7 @@ mod tests {
             let groups = groups.iter().map(|group| (*group).to_owned()).collect();
             confirmations.record_response(
                 sent_ms,
-                Some(Confirmation { groups, majority_ago_ms, voters: None }),
+                Confirmation { groups, majority_ago_ms, voters: None },
                 self::groups(),
             );
         };
@@ -89,12 +82,5 @@ mod tests {
         confirm(20_000, &["g"], 14_000);
         confirm(21_000, &["g"], 15_500);
         assert_eq!(confirmations.last("g"), Some(6_000));
-    }
-
-    #[test]
-    fn any_heartbeat_response_from_older_coordinator_version_confirms_host_role() {
-        let confirmations = RoleConfirmations::default();
-        confirmations.record_response(10_000, None, groups());
-        assert_eq!((confirmations.last("g"), confirmations.last("h")), (Some(10_000), Some(10_000)));
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use baton_model::{
-    history::{self, HistoryLineKind},
     ids::{HostName, MemberName},
     time::{Moment, TimeSpan},
     view::{GroupView, RunView, StepDisplayState, StepView},
@@ -33,11 +32,7 @@ impl<'a> RunFacts<'a> {
             members.extend(member.hosts.iter().map(|host| (&host.name, &member.name)));
             roles.extend(member.roles.iter().flat_map(|(role, hosts)| hosts.iter().map(|host| (host, role.as_str()))));
         }
-        let transfer = run.steps.iter().find(|step| match &run.summary.transfer {
-            Some(transfer) => transfer.step == step.id,
-            // Older coordinators do not name the step.
-            None => run.transferred && history::classify(&step.note) == HistoryLineKind::NewPrimary,
-        });
+        let transfer = run.summary.transfer.as_ref().and_then(|own| run.steps.iter().find(|step| step.id == own.step));
         let objective = group.and_then(|group| group.objective.as_ref());
         let (rto, rpo) = objective.map_or((None, None), |objective| (objective.back_within, objective.lose_at_most));
         Self { run, rto, rpo, transfer, roles, members }

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use super::{
     CliSession, check,
-    files::{fetch_expansion_level, fetch_stored_files, lay_out},
+    files::{fetch_expansion_level, lay_out},
 };
 use crate::{
     client::CoordinatorClient,
@@ -122,13 +122,13 @@ impl ApplyArgs {
                 change.warnings.extend(host_change_warnings(stored, new, &sent, &loaded));
             }
         }
-        let diffs = if self.dry_run { compare_groups(&stored, &view.changes, &sent, &loaded)? } else { None };
+        let diffs = self.dry_run.then(|| compare_groups(&stored, &view.changes, &sent, &loaded)).transpose()?;
         let forecasts =
             if self.dry_run { BTreeMap::new() } else { forecast::fetch(session, &mut client, &view).await? };
         let document = ApplyOutput {
             forecasts: &forecasts,
             view: &view,
-            diff_available: self.dry_run.then_some(diffs.is_some()),
+            diff_available: self.dry_run.then_some(true),
             diffs: diffs.as_deref(),
             warnings: check::diagnostics_json(&warnings),
             notes: check::diagnostics_json(&notes),
@@ -150,9 +150,6 @@ impl ApplyArgs {
             session.print_message(format!("{warning}."))?;
         }
         if self.dry_run {
-            if diffs.is_none() {
-                session.print_message("No diff is available, because the coordinators run an older version.")?;
-            }
             session.print_message("Dry run: nothing was changed.")?;
         } else if session.format == OutputFormat::Table {
             for (group, forecast) in forecasts.iter().flat_map(|(group, all)| all.iter().map(move |one| (group, one))) {
@@ -186,15 +183,15 @@ fn is_reported(warning: &ConfigDiagnostic, changes: &[AppliedGroupChange], sent:
     })
 }
 
-/// Fetches the stored files of the groups that exist already. Coordinators of an older version send none.
+/// Fetches the stored files of the groups that exist already.
 async fn fetch_existing_groups(
     client: &mut CoordinatorClient,
     sent: &SentGroupFiles<'_>,
 ) -> Result<BTreeMap<GroupName, GroupFilesView>, CliError> {
     let mut stored = BTreeMap::new();
     for group in sent.keys() {
-        match fetch_stored_files(client, group).await {
-            Ok(files) => stored.extend(files.map(|files| (group.clone(), files))),
+        match client.get("files", group.as_str()).await {
+            Ok(files) => drop(stored.insert(group.clone(), files)),
             // The group is new, or the caller lacks the admin role, which the request to apply then reports.
             Err(error) if matches!(error.exit, CliExitStatus::NotFound | CliExitStatus::Refused) => {}
             Err(error) => return Err(error),
@@ -216,19 +213,20 @@ fn host_change_warnings(
     warnings.unwrap_or_else(|error| vec![error.fault.message.trim_end_matches('.').to_owned()])
 }
 
-/// Compares each changed group with its stored files. Returns `None` if the coordinators are too old to send them.
+/// Compares each changed group with its stored files.
 fn compare_groups(
     stored: &BTreeMap<GroupName, GroupFilesView>,
     changes: &[AppliedGroupChange],
     sent: &SentGroupFiles<'_>,
     loaded: &LoadedConfigFiles,
-) -> Result<Option<Vec<GroupDiff>>, CliError> {
+) -> Result<Vec<GroupDiff>, CliError> {
     let texts: BTreeMap<String, &str> =
         loaded.files.iter().map(|(path, text)| (normalize_path(path), text.as_str())).collect();
     let changed = changes.iter().filter(|change| change.change == "changed");
     let mut diffs = Vec::new();
     for SentGroupFile { path, text, group } in changed.filter_map(|change| sent.get(&change.group)) {
-        let Some(stored) = stored.get(&group.name) else { return Ok(None) };
+        // The group may have been created meanwhile.
+        let Some(stored) = stored.get(&group.name) else { continue };
         let runbooks = group
             .runbooks
             .iter()
@@ -241,5 +239,5 @@ fn compare_groups(
             CliError::new(CliExitStatus::Failed, btn::INVALID_RESPONSE, message, remedy)
         })?);
     }
-    Ok(Some(diffs))
+    Ok(diffs)
 }

@@ -74,12 +74,6 @@ enum CaCommand {
     Show {
         directory: PathBuf,
     },
-    /// A hidden alias, kept because messages from older versions suggest "baton ca issue"
-    #[command(hide = true)]
-    Issue {
-        #[command(subcommand)]
-        making: IssueCertificateCommand,
-    },
 }
 
 /// The kinds of certificate that the CA issues.
@@ -173,7 +167,7 @@ async fn perform(verb: &CaCommand, session: &CliSession) -> Result<CliExitStatus
                 directory.join(CA_KEY_FILE).display()
             ))?;
         }
-        CaCommand::Make(command) | CaCommand::Issue { making: command } => command.perform(session).await?,
+        CaCommand::Make(command) => command.perform(session).await?,
         CaCommand::Invite(invite) => invite.perform(session).await?,
         CaCommand::Sign(sign) => sign.perform(session).await?,
         CaCommand::Serve(serve) => serve.perform(session).await?,

@@ -49,7 +49,7 @@ enum FailoverDrillCommand {
     /// Moves the primary role, and later moves it back. At a shell prompt, shows the plan and asks first.
     Start(StartDrillArgs),
     /// Postpone automatic drills for a week
-    #[command(name = "postpone", alias = "put-off")]
+    #[command(name = "postpone")]
     PutOff(PostponeDrillArgs),
 }
 

@@ -11,7 +11,7 @@ use baton_model::{
     view::{ClusterView, GroupFilesView},
     yaml,
 };
-use baton_planner::expand::{ExpansionFileSources, NEWEST_LEVEL, expand_group, extract_original};
+use baton_planner::expand::{ExpansionFileSources, NEWEST_LEVEL, OLDEST_LEVEL, expand_group, extract_original};
 use baton_platform::private_files;
 use clap::Args;
 use serde_json::json;
@@ -39,10 +39,7 @@ pub struct GroupFilesArgs {
 impl GroupFilesArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
-        let stored = fetch_stored_files(&mut client, &self.group).await?.ok_or_else(|| {
-            let message = format!("cannot read the files of {}: the coordinators run an older version.", self.group);
-            CliError::new(CliExitStatus::Refused, btn::FILES_UNSUPPORTED, message, "Upgrade the coordinators.")
-        })?;
+        let stored = client.get::<GroupFilesView>("files", self.group.as_str()).await?;
         let (files, warnings) = match self.original {
             true => recover_original(&stored, fetch_expansion_level(&mut client).await?),
             false => (lay_out(&stored)?, Vec::new()),
@@ -65,17 +62,6 @@ impl GroupFilesArgs {
     }
 }
 
-/// Fetches a group's stored files. Returns `None` if the coordinators are too old to send them.
-pub async fn fetch_stored_files(
-    client: &mut CoordinatorClient,
-    group: &GroupName,
-) -> Result<Option<GroupFilesView>, CliError> {
-    match client.get("files", group.as_str()).await {
-        Err(failure) if failure.fault.code == btn::UNKNOWN_REQUEST => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 /// Returns the feature level for which to expand files, so that the coordinators can read them.
 pub async fn fetch_expansion_level(client: &mut CoordinatorClient) -> Result<u32, CliError> {
     let cluster: ClusterView = match client.list("members", "").await {
@@ -84,11 +70,16 @@ pub async fn fetch_expansion_level(client: &mut CoordinatorClient) -> Result<u32
         Err(error) if error.exit == CliExitStatus::Refused => return Ok(NEWEST_LEVEL),
         Err(error) => return Err(error),
     };
-    Ok(match cluster.level {
-        // A new cluster leaves the first level within moments, or as soon as a file needs it.
-        Some(1) if cluster.members.iter().all(|member| member.behind.is_none()) => NEWEST_LEVEL,
-        level => level.unwrap_or(1).min(NEWEST_LEVEL),
-    })
+    match cluster.level.unwrap_or(1) {
+        level @ ..OLDEST_LEVEL => {
+            let message =
+                format!("the cluster is at feature level {level}, and this baton's products need {OLDEST_LEVEL}.");
+            let remedy =
+                "Use the coordinators' version of baton, or upgrade them as described in docs/how-to/upgrade.md.";
+            Err(CliError::new(CliExitStatus::Refused, btn::LEVEL_TOO_LOW, message, remedy))
+        }
+        level => Ok(level.min(NEWEST_LEVEL)),
+    }
 }
 
 /// The group file keeps its name, because the comments in expanded runbooks contain it.

@@ -24,7 +24,7 @@ enum ConfigSchemaKind {
     Group,
     Runbook,
     Access,
-    #[value(name = "notifications", alias = "notices")]
+    #[value(name = "notifications")]
     Notices,
 }
 

@@ -36,10 +36,9 @@ impl StatusArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let is_short = self.short || (!self.full && StdOutputStream::Stdout.is_terminal());
-        // Compute the alerts here, because older coordinators do not send them.
         let stale = match &self.group {
             None => {
-                let view = client.last_known_status().await?.with_alerts();
+                let view = client.last_known_status().await?;
                 let render = if is_short && !view.groups.is_empty() { summary::status } else { groups::status };
                 print_status(session, &view, &view.groups, || render(&view, &session.style))?;
                 view.stale
@@ -51,7 +50,7 @@ impl StatusArgs {
                 // A coordinator that is down explains such a forecast.
                 let mut shown = view.clone();
                 if is_short && view.stale.is_none() && view.forecast.iter().any(|own| own.outcome.loses_quorum) {
-                    let alerts = client.last_known_status().await?.with_alerts().matters;
+                    let alerts = client.last_known_status().await?.matters;
                     shown.matters.extend(alerts.into_iter().filter(|alert| alert.group.is_none()));
                 }
                 let render = if is_short { summary::group } else { groups::group };

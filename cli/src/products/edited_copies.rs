@@ -5,20 +5,12 @@ use baton_planner::expand::{BuiltInProduct, ExpansionFileSources, NEWEST_LEVEL, 
 
 use super::{BUILT_IN, copied_version, unsafe_copies::check_copy, warnings::UpgradeWarning};
 
-/// The plain runbooks of release cb1120f4, which differ from the generated ones but lack no safety fix. Each line holds
-/// a [`content_digest`] and the path under `/usr/share/baton/runbooks`.
-const RELEASED_RUNBOOKS: &str = include_str!("released_runbooks.txt");
-
 /// Returns a note if `product` is built in, and one of the runbooks, given by name and text, differs from all that Baton
 /// ships for it. Comments and layout are ignored. Known unsafe copies have their own warning.
 pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWarning> {
     // The packages have no copies of an add-on's runbooks.
-    let lists_runbooks = |(name, text): &(&str, &str)| *name == "product.yaml" && text.contains("\nrunbooks:");
-    let built_in = copied_version(product).filter(|built_in| built_in.files.iter().any(lists_runbooks))?;
-    let released = RELEASED_RUNBOOKS.lines().filter_map(|line| line.split_once(' '));
-    let released = released.filter(|(_, path)| path.split('/').next() == Some(product));
-    let shipped: Vec<_> =
-        released.map(|(digest, _)| Digest(digest.to_owned())).chain(expand_examples(built_in)).collect();
+    let built_in = copied_version(product).filter(|built_in| built_in.files.iter().any(|(name, _)| is_move(name)))?;
+    let shipped = Vec::from_iter(expand_examples(built_in));
     let is_shipped = |text: &str| content_digest(text).is_some_and(|digest| shipped.contains(&digest));
     let is_edited = |text: &str| !is_shipped(text) && check_copy("", &Digest::of_text(text)).is_none();
     let edited: Vec<&str> = runbooks.iter().filter(|(_, text)| is_edited(text)).map(|(name, _)| *name).collect();
@@ -30,6 +22,10 @@ pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWa
         ),
         remedy: format!("write \"use: {}\" instead of \"product\", and move your changes into hooks", built_in.id),
     })
+}
+
+fn is_move(file: &str) -> bool {
+    ["switchover.yaml", "failover.yaml"].iter().any(|name| file.ends_with(name))
 }
 
 /// Returns the [`content_digest`] of each file that the packages generate from the product's examples.

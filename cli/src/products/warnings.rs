@@ -47,8 +47,7 @@ pub struct StoredGroupWarning {
     pub warning: UpgradeWarning,
 }
 
-/// Warns about unsafe versions, unsafe copies and older expansions in stored groups. Older coordinators do not report
-/// what the last two are recognized by.
+/// Warns about unsafe versions, unsafe copies and older expansions in stored groups.
 pub fn check_stored_groups(groups: &[GroupView]) -> Vec<StoredGroupWarning> {
     let mut by_product: BTreeMap<&str, Vec<UpgradeWarning>> = BTreeMap::new();
     let mut by_warning: BTreeMap<UpgradeWarning, Vec<GroupName>> = BTreeMap::new();

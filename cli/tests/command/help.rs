@@ -74,19 +74,6 @@ fn command_names_from_other_tools_get_a_hint() {
 }
 
 #[test]
-fn command_names_from_earlier_releases_still_parse() {
-    for line in [
-        "baton notices test pager",
-        "baton bookings",
-        "baton unbook shop",
-        "baton drill put-off shop -r freeze",
-        "baton cluster force-quorum c3 --gone c1,c2 -r lost --unheard 1",
-    ] {
-        help::command().try_get_matches_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
-    }
-}
-
-#[test]
 fn help_command_prints_the_help() {
     let print = |arguments: &[&str]| crate::baton::run(std::path::Path::new("."), arguments).expect(0).stdout;
     assert_eq!(print(&["help"]), print(&["--help"]));

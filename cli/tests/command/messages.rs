@@ -1,22 +1,24 @@
 //! Checks that every `baton …` command suggested in a message or in the manual parses.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, process::Command};
 
 use baton_cli::arguments::BatonCliArgs;
 use baton_test_kit::repository;
 use clap::Parser as _;
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag, TagEnd};
+use serde_json::Value;
+
+use crate::baton::run;
 
 /// The directories that contain user-facing messages.
 const SOURCES: [&str; 6] = ["shared", "coordinator", "agent", "cli/src", "cli/console/src", "deploy"];
 /// Strings that start with `baton` but are not complete command lines, so the test does not parse them. They are
 /// command names used in a sentence, prefixes that code matches on, or fixed prefixes of cryptographically signed data.
-const MENTIONED: [&str; 22] = [
+const MENTIONED: [&str; 21] = [
     "baton ca invite",
     "baton check",
     "baton policy",
     "baton init",
-    "baton ca issue",
     "baton cluster force-quorum",
     "baton expand",
     "baton cluster replace",
@@ -168,9 +170,8 @@ fn shell_code(page: &str) -> String {
     code
 }
 
-#[test]
-fn every_command_shown_in_manual_parses() {
-    let pages = ["docs", "README.md", "deploy"].iter().flat_map(|page| read_files(page, ".md"));
+#[track_caller]
+fn assert_commands_parse(pages: Vec<(PathBuf, String)>) {
     let mut found = 0;
     let mut faults = Vec::new();
     for (path, text) in pages {
@@ -182,6 +183,45 @@ fn every_command_shown_in_manual_parses() {
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
     assert!(found > 50, "only {found} commands were found");
+}
+
+#[test]
+fn every_command_shown_in_manual_parses() {
+    assert_commands_parse(["docs", "README.md", "deploy"].iter().flat_map(|page| read_files(page, ".md")).collect());
+}
+
+/// The pages of the last release's manual.
+fn released_manual() -> Vec<(PathBuf, String)> {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = repository::path("tests/e2e/releases/99d06aab/manual.tar.gz");
+    assert!(Command::new("tar").arg("-xf").arg(archive).current_dir(&directory).status().unwrap().success());
+    read_files(directory.path().to_str().unwrap(), ".md")
+}
+
+#[test]
+fn every_command_shown_in_released_manual_parses() {
+    assert_commands_parse(released_manual());
+}
+
+#[test]
+fn group_files_of_released_manual_are_valid_or_have_an_upgrade_step() {
+    let (directory, changelog) = (tempfile::tempdir().unwrap(), repository::read("CHANGELOG.md"));
+    let is_complete = |text: &&str| ["\nuse:", "\nmembers:", "\nhosts:"].iter().all(|key| text.contains(key));
+    let mut checked = 0;
+
+    for (path, page) in released_manual() {
+        let blocks = page.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next());
+        for text in blocks.filter(is_complete).filter(|text| !text.contains("use: ./")) {
+            fs::write(directory.path().join("group.yaml"), text).unwrap();
+            let output = run(directory.path(), &["check", "group.yaml", "-o", "json"]);
+            let document: Value = serde_json::from_str(&output.stdout).unwrap();
+            for error in document["errors"].as_array().unwrap() {
+                assert!(changelog.contains(error["code"].as_str().unwrap()), "{}: {error}", path.display());
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked >= 10, "only {checked} files");
 }
 
 #[test]

@@ -107,7 +107,7 @@ fn ca_issues_identities_without_overwriting_existing_files() {
     assert!(baton(&["ca", "init"]).expect(2).stderr.starts_with("BTN-0313 "));
     baton(&["ca", "coordinator", "c1", "--address", "127.0.0.1"]).expect(0);
     baton(&["ca", "agent", "db1"]).expect(0);
-    baton(&["ca", "issue", "operator", "ana", "--role", "admin", "--out", "me"]).expect(0);
+    baton(&["ca", "operator", "ana", "--role", "admin", "--out", "me"]).expect(0);
     let shown = baton(&["ca", "show", "me"]).expect(0).stdout;
     assert!(shown.starts_with("baton://operator/ana?role=admin\nvalid until "), "{shown}");
     assert!(baton(&["ca", "show", "agent-db1"]).expect(0).stdout.starts_with("baton://agent/db1\n"));
@@ -258,7 +258,7 @@ fn blank_reason_is_rejected_where_reason_is_required() {
     let commands: [&[&str]; 7] = [
         &["remove", "pom"],
         &["revoke", "agent/db1"],
-        &["drill", "put-off", "pom"],
+        &["drill", "postpone", "pom"],
         &["cluster", "add", "c4"],
         &["cluster", "replace", "c2"],
         &["cluster", "remove", "c4"],
@@ -321,7 +321,7 @@ fn bash_completion_offers_files_for_path_arguments() {
 #[test]
 fn schema_completion_version_and_manual_commands_work_offline() {
     let directory = tempfile::tempdir().unwrap();
-    for kind in ["group", "runbook", "access", "notices"] {
+    for kind in ["group", "runbook", "access", "notifications"] {
         let schema = run(directory.path(), &["schema", kind]).expect(0).stdout;
         assert!(serde_json::from_str::<serde_json::Value>(&schema).unwrap()["$schema"].is_string());
     }

@@ -187,10 +187,10 @@ fn notifications_test_command_reports_result_per_coordinator() {
         &env,
         MockCoordinatorState { act_response: Some(response), ..MockCoordinatorState::default() },
     );
-    let tried = env.run(&[&leader], &["notices", "test", "pager"]).expect(1).stdout;
+    let tried = env.run(&[&leader], &["notifications", "test", "pager"]).expect(1).stdout;
     assert!(tried.contains("c1           delivered\nc2           BTN-0244 this coordinator"), "{tried}");
     leader.state.lock().unwrap().act_response = Some(serde_json::json!([{ "coordinator": "c1" }]));
-    env.run(&[&leader], &["notices", "test", "pager"]).expect(0);
+    env.run(&[&leader], &["notifications", "test", "pager"]).expect(0);
     let act = leader.state.lock().unwrap().acts.pop().expect("the command was sent");
     assert_eq!([&act.verb, &act.guard].map(String::as_str), ["notify", "pager"]);
 }
@@ -200,7 +200,7 @@ fn each_read_only_command_sends_expected_query_to_coordinator() {
     let env = CliTestEnv::new();
     let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
     let commands: [(&[&str], &str, &str); 7] = [
-        (&["notices"], "notices ", "pager    webhook  critical"),
+        (&["notifications"], "notices ", "pager    webhook  critical"),
         (&["status"], "status ", "pom"),
         (&["status", "pom"], "group pom", "Proactive Outreach Manager"),
         (&["hosts"], "hosts ", "db2.example.org"),

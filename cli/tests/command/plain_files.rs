@@ -25,7 +25,7 @@ fn released() -> TempDir {
     for directory in ["runbooks", "samples/mariadb"] {
         let to = root.path().join(directory);
         fs::create_dir_all(&to).unwrap();
-        products::unpack_released(&format!("deploy/{directory}"), &to);
+        products::unpack_released("cb1120f4", &format!("deploy/{directory}"), &to);
     }
     root
 }

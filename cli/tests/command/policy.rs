@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::baton::run;
 
-const ORDERS: &str = include_str!("../../../deploy/products/postgresql/1/example.yaml");
+const ORDERS: &str = include_str!("../../../deploy/products/postgresql/2/example.yaml");
 const CHAT: &str = include_str!("../../../deploy/products/persistent-chat/1/example.yaml");
 const SHOP: &str = "group: shop
 primary: a

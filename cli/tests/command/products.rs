@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::baton::run;
 
-const ORDERS: &str = include_str!("../../../deploy/products/postgresql/1/example.yaml");
+const ORDERS: &str = include_str!("../../../deploy/products/postgresql/2/example.yaml");
 
 fn directory_with(group: impl AsRef<[u8]>) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
@@ -28,8 +28,8 @@ fn two_files_that_define_the_same_group_are_rejected() {
 
 #[test]
 fn exported_product_can_be_edited_and_used() {
-    let directory = directory_with(ORDERS.replace("postgresql@1", "./pg"));
-    run(directory.path(), &["product", "export", "postgresql@1", "--to", "pg"]).expect(0);
+    let directory = directory_with(ORDERS.replace("postgresql@2", "./pg"));
+    run(directory.path(), &["product", "export", "postgresql@2", "--to", "pg"]).expect(0);
     run(directory.path(), &["check", "orders.yaml", "pg/failover.yaml"]).expect(0);
 
     let path = directory.path().join("pg/force.yaml");
@@ -95,14 +95,14 @@ fn apply_command_reports_line_of_invalid_hook_without_contacting_coordinators() 
 #[test]
 fn editor_schema_lists_the_settings_of_a_product() {
     let directory = directory_with("");
-    let schema = json(&directory, &["schema", "group", "--use", "postgresql@1", "--use", "pgbouncer"]);
+    let schema = json(&directory, &["schema", "group", "--use", "postgresql@2", "--use", "pgbouncer"]);
     let vars = &schema["properties"]["vars"];
     assert_eq!((&vars["required"][0], &vars["properties"]["port"]["type"]), (&"version".into(), &"integer".into()));
     assert_eq!(vars["properties"]["pgbouncer"]["additionalProperties"], false);
     assert!(schema["$defs"]["Host"]["properties"]["vars"]["properties"]["local_server"].is_object());
     assert!(schema["properties"]["hooks"]["properties"]["fence"].is_object());
     assert!(schema["$defs"]["Step"]["properties"]["include"].is_object());
-    run(directory.path(), &["schema", "runbook", "--use", "postgresql@1"]).expect(2);
+    run(directory.path(), &["schema", "runbook", "--use", "postgresql@2"]).expect(2);
 }
 
 mod slow {
@@ -112,7 +112,7 @@ mod slow {
     fn example_of_every_product_is_shown_and_passes_check_command() {
         let directory = directory_with("");
         let listed = json(&directory, &["product", "list"]);
-        assert!(run(directory.path(), &["product", "list"]).expect(0).stdout.contains("postgresql@1"));
+        assert!(run(directory.path(), &["product", "list"]).expect(0).stdout.contains("postgresql@2"));
         for product in listed.as_array().unwrap() {
             let id = product["product"].as_str().unwrap();
             let shown = run(directory.path(), &["product", "show", id]).expect(0).stdout;

@@ -10,7 +10,7 @@ use crate::{
     coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
 };
 
-const ORDERS: &str = include_str!("../../../deploy/products/postgresql/1/example.yaml");
+const ORDERS: &str = include_str!("../../../deploy/products/postgresql/2/example.yaml");
 const POM: &str = "group: pom\nmembers:\n  db1: { hosts: { database: db1 } }\n  db2: { hosts: { database: db2 } }\n\
     primary: db1\nhosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.2 } }\n";
 
@@ -21,15 +21,15 @@ fn edit(path: &Path, change: impl FnOnce(String) -> String) {
 /// Exports the PostgreSQL product to `pg`, and writes a group file that uses the copy.
 fn exported_product() -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
-    run(directory.path(), &["product", "export", "postgresql@1", "--to", "pg"]).expect(0);
-    fs::write(directory.path().join("orders.yaml"), ORDERS.replace("postgresql@1", "./pg")).unwrap();
+    run(directory.path(), &["product", "export", "postgresql@2", "--to", "pg"]).expect(0);
+    fs::write(directory.path().join("orders.yaml"), ORDERS.replace("postgresql@2", "./pg")).unwrap();
     directory
 }
 
 #[test]
 fn product_show_prints_the_changelog() {
     let directory = tempfile::tempdir().unwrap();
-    let shown = run(directory.path(), &["product", "show", "postgresql@1"]).expect(0).stdout;
+    let shown = run(directory.path(), &["product", "show", "postgresql@2"]).expect(0).stdout;
     assert!(shown.contains("Changelog:\n  version 1 (safety fix): "), "{shown}");
     assert!(shown.contains("After the upgrade: if you use synchronous replication"), "{shown}");
 }
@@ -42,7 +42,7 @@ fn renamed_export_of_unsafe_version_gets_a_warning() {
     let safe = run(directory.path(), &["check", "orders.yaml"]).expect(0).stderr;
     assert!(safe.ends_with("no problems found\n"), "{safe}");
     // No released version is unsafe yet, so pretend that the copy is older than all of them.
-    edit(&manifest, |text| text.replace("copy_of: postgresql@1", "copy_of: postgresql@0"));
+    edit(&manifest, |text| text.replace("copy_of: postgresql@2", "copy_of: postgresql@0"));
     let warned = run(directory.path(), &["check", "orders.yaml"]).expect(0).stderr;
     assert!(warned.starts_with("warning: orders.yaml:2:6: BTN-0024 ours@5 (copy of postgresql@0) lacks"), "{warned}");
 }
@@ -101,7 +101,7 @@ fn status_command_sends_one_request() {
 fn changed_virtual_ip_warns_about_policies_and_the_old_address() {
     let files = |address: &str| {
         let directory = tempfile::tempdir().unwrap();
-        let text = ORDERS.replace("postgresql@1", "[postgresql@1, virtual-ip@1]");
+        let text = ORDERS.replace("postgresql@2", "[postgresql@2, virtual-ip@1]");
         let text = text.replace("version: 15", &format!("version: 15, virtual_ip: {address}/24"));
         fs::write(directory.path().join("orders.yaml"), text).unwrap();
         load_files(&[directory.path().join("orders.yaml")]).unwrap().files

@@ -65,7 +65,7 @@ mod start_run;
 pub use define_group::group_busy;
 pub use scheduled_runs::{check_replaceable, check_schedulable};
 pub use site_move::site_move_not_found;
-pub use skip_tasks::{skips_all_hosts, skips_approval, skips_confirmation};
+pub use skip_tasks::{skips_approval, skips_confirmation};
 pub use start_run::{automatic_start_blocker, blocking_run, check_data_loss_accepted, start_blocker};
 
 /// Returns whether `command` is a host's report that has no effect on the state. The leader keeps such reports out of

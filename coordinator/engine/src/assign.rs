@@ -11,7 +11,7 @@ use baton_model::{
 };
 
 use crate::{
-    level::{FeatureLevel, GatedClusterFeature},
+    level::GatedClusterFeature,
     state::{Group, MemberUnavailability, ReplicatedState, Run},
 };
 
@@ -81,17 +81,12 @@ pub fn may_suspend_lease(state: &ReplicatedState, name: &GroupName, host: &HostN
 }
 
 /// Returns the supervision settings of a host that follow from the state. The planner adds those of the group file.
-pub fn supervision(
-    group: &Group,
-    level: FeatureLevel,
-    host: &HostName,
-    member: Option<&MemberName>,
-) -> SupervisionSettings {
+pub fn supervision(group: &Group, host: &HostName, member: Option<&MemberName>) -> SupervisionSettings {
     let is_suspended = group.suspension.hosts.contains(host);
     let suspension = match group.definition.lease {
         Some(_) if is_suspended => LeaseSuspension::Granted,
-        Some(_) if level.has(GatedClusterFeature::LeaseSuspension) => LeaseSuspension::Available,
-        _ => LeaseSuspension::Unavailable,
+        Some(_) => LeaseSuspension::Available,
+        None => LeaseSuspension::Unavailable,
     };
 
     let is_primary = group.primary_database_host() == Some(host);

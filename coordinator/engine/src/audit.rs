@@ -123,6 +123,9 @@ pub(crate) fn epoch(state: &ReplicatedState, group: &GroupName) -> Option<Epoch>
 
 /// Describes a log command briefly by its name and subject. `result` is the result of applying it.
 pub fn describe_command(command: &LogCommand, result: &ProposalResult, level: FeatureLevel) -> String {
+    // A replay must yield the same hash chain.
+    let wording =
+        |current, earlier| if level.has(GatedClusterFeature::StandardAuditWording) { current } else { earlier };
     let description = match command {
         LogCommand::DefineGroup { group, definition, .. } => {
             let files = std::iter::once(&definition.source).chain(definition.runbooks.values());
@@ -132,7 +135,7 @@ pub fn describe_command(command: &LogCommand, result: &ProposalResult, level: Fe
         LogCommand::StartRun { plan, digest, acceptance, cause } => {
             let lost = if acceptance.is_some() { ", with the loss of data accepted" } else { "" };
             let cause = cause.as_ref().map_or_else(String::new, |cause| {
-                text!(level, audit_automatic, ", started automatically: {cause}", cause)
+                format!(", {}: {cause}", wording("started automatically", "by itself"))
             });
             format!("{}, plan {}{lost}{cause}", describe_start(plan, result), digest.short())
         }
@@ -148,25 +151,19 @@ pub fn describe_command(command: &LogCommand, result: &ProposalResult, level: Fe
         // The line is not truncated, because it is the only one that names these runs.
         LogCommand::StartSiteMove { start } => return describe_site_move(start, result),
         LogCommand::StartBooked { plan, digest, .. } => {
-            text!(
-                level,
-                audit_as_scheduled,
-                "{started}, plan {plan}, as scheduled",
-                started = describe_start(plan, result),
-                plan = digest.short()
+            format!(
+                "{}, plan {}, {}",
+                describe_start(plan, result),
+                digest.short(),
+                wording("as scheduled", "as it was booked")
             )
         }
         LogCommand::BookSiteMove { at, start, .. } => {
             format!("schedule for {}: {}", at.utc(), describe_site_move(start, result))
         }
-        LogCommand::BookRun { at, plan, .. } => text!(
-            level,
-            audit_schedule,
-            "schedule {runbook} of {group} for {at}",
-            runbook = plan.runbook,
-            group = plan.group,
-            at = at.utc()
-        ),
+        LogCommand::BookRun { at, plan, .. } => {
+            format!("{} {} of {} for {}", wording("schedule", "book"), plan.runbook, plan.group, at.utc())
+        }
         LogCommand::DefineAccess { access } => {
             let access = serde_json::to_string(access).expect("it has string keys and no failing serializers");
             format!("define access: {access}")
@@ -177,13 +174,7 @@ pub fn describe_command(command: &LogCommand, result: &ProposalResult, level: Fe
         LogCommand::RecordDeeds { host, deeds: interventions } => {
             let interventions: Vec<&str> =
                 interventions.iter().map(|intervention| intervention.what.as_str()).collect();
-            text!(
-                level,
-                audit_interventions,
-                "record interventions on {host}: {interventions}",
-                host,
-                interventions = interventions.join("; ")
-            )
+            format!("record {} {host}: {}", wording("interventions on", "deeds of"), interventions.join("; "))
         }
         short => describe_generic(short),
     };

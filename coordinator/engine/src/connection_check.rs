@@ -9,8 +9,6 @@ use baton_encoding::truncate_bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::level::FeatureLevel;
-
 /// Maximum number of coordinator results in one log entry.
 pub const CONNECTION_CHECKS_MAX: usize = 32;
 /// Maximum length of one connection error message.
@@ -54,25 +52,18 @@ pub fn verify_unreachable(
     checks: &[CoordinatorConnectivityReport],
     from: u32,
     coordinators: u32,
-    level: FeatureLevel,
 ) -> Result<String, String> {
-    let format_checks = || checks.iter().map(|check| format_check(check, level)).collect::<Vec<_>>().join("; ");
+    let format_checks = || checks.iter().map(format_check).collect::<Vec<_>>().join("; ");
     let summary = || truncate_bytes(&format_checks(), SUMMARY_BYTES_MAX);
     if from > coordinators {
-        return Err(text!(
-            level,
-            too_few_coordinators,
+        return Err(format!(
             "the check requires {from} coordinators, but the cluster has {coordinators}; lower \"from\" in \
-                 the step",
-            from,
-            coordinators
+                 the step"
         ));
     }
     let connected: Vec<String> = checks.iter().filter_map(describe_connected).collect();
     if !connected.is_empty() {
-        return Err(text!(
-            level,
-            endpoint_reachable,
+        return Err(format!(
             "an endpoint is still reachable: {connected}. Results: {results}",
             connected = connected.join("; "),
             results = summary()
@@ -83,24 +74,14 @@ pub fn verify_unreachable(
         checks.iter().filter(|check| all_failed(check, endpoints)).map(|check| check.coordinator.as_str()).collect();
     let conclusive = conclusive.len();
     if conclusive < from as usize {
-        let result = if checks.is_empty() { text!(level, no_results, "no coordinator responded") } else { summary() };
-        return Err(text!(
-            level,
-            too_few_results,
+        let result = if checks.is_empty() { "no coordinator responded".to_owned() } else { summary() };
+        return Err(format!(
             "the check requires {from} coordinators, but only {conclusive} of {coordinators} had a conclusive \
-                 result. Results: {result}",
-            from,
-            conclusive,
-            coordinators,
-            result
+                 result. Results: {result}"
         ));
     }
-    Ok(text!(
-        level,
-        endpoints_unreachable,
+    Ok(format!(
         "{conclusive} of {coordinators} coordinators could not connect to any endpoint. Results: {results}",
-        conclusive,
-        coordinators,
         results = summary()
     ))
 }
@@ -121,20 +102,14 @@ fn describe_connected(check: &CoordinatorConnectivityReport) -> Option<String> {
 }
 
 /// Formats one coordinator's result for each endpoint.
-fn format_check(check: &CoordinatorConnectivityReport, level: FeatureLevel) -> String {
+fn format_check(check: &CoordinatorConnectivityReport) -> String {
     let format_result = |result: &EndpointConnectionResult| match &result.connection {
         ConnectionOutcome::Made => format!("{} connected", result.endpoint),
         ConnectionOutcome::NotMade { why: reason } => {
-            text!(level, connection_failed, "{endpoint} unreachable ({reason})", reason, endpoint = result.endpoint)
+            format!("{endpoint} unreachable ({reason})", endpoint = result.endpoint)
         }
         ConnectionOutcome::CannotTell { why: reason } => {
-            text!(
-                level,
-                connection_inconclusive,
-                "{endpoint} inconclusive ({reason})",
-                reason,
-                endpoint = result.endpoint
-            )
+            format!("{endpoint} inconclusive ({reason})", endpoint = result.endpoint)
         }
     };
     format!("{}: {}", check.coordinator, check.endpoints.iter().map(format_result).collect::<Vec<_>>().join(", "))
@@ -162,7 +137,7 @@ mod tests {
         from: u32,
         coordinators: u32,
     ) -> Result<String, String> {
-        verify_unreachable(&["a:1".to_owned(), "b:2".to_owned()], checks, from, coordinators, FeatureLevel::SUPPORTED)
+        verify_unreachable(&["a:1".to_owned(), "b:2".to_owned()], checks, from, coordinators)
     }
 
     #[test]

@@ -4,9 +4,6 @@
 //! derives the pending work. There is no clock, randomness, I/O or async runtime: time comes from each log entry's
 //! timestamp.
 
-#[macro_use]
-mod released_text;
-
 pub mod apply;
 pub mod assign;
 pub mod audit;

@@ -22,7 +22,6 @@ use crate::state::{ReplicatedState, Run, RunPhase, StepState, TaskState, TaskSta
 use crate::{
     assign,
     level::{FeatureLevel, GatedClusterFeature},
-    released_text,
 };
 
 mod attempt;
@@ -109,7 +108,7 @@ fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAut
             if state.level.has(GatedClusterFeature::StepTextValues) {
                 steps.iter().for_each(|step| messages::render_step_texts(run, step));
             }
-            let awaited = await_windows(run, steps, author, state.level);
+            let awaited = await_windows(run, steps, author);
             // The steps of a stage start together, so wait while any of them waits for a maintenance window. Do not
             // wait if some steps have already started, as they may have before a retry.
             let fresh = steps.iter().all(|step| run.steps.get(&step.id).is_none_or(|state| state.began.is_none()));
@@ -125,12 +124,12 @@ fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAut
         // scheduled ones would time out without ever running.
         if let Some(reason) = halt_reason(run, steps, state.level) {
             if rollback::is_automatic(run, steps, state.level) && state.moved_dependency(run).is_none() {
-                rollback::begin(run, reason, author, index, state.level);
+                rollback::begin(run, reason, author, index);
                 continue;
             }
             if let Some(sequence) = postponement::find_sequence(run, stage) {
                 // The step's other hosts finish first, with all their attempts.
-                steps.iter().for_each(|step| attempt::retry_failed(run, step, author, index, state.level));
+                steps.iter().for_each(|step| attempt::retry_failed(run, step, author, index));
                 let mut tasks = steps.iter().filter_map(|step| run.steps.get(&step.id)).flat_map(|step| &step.tasks);
                 if tasks.any(|task| task.status.is_open()) {
                     return;
@@ -138,13 +137,13 @@ fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAut
                 postponement::postpone(run, sequence, &reason, author);
                 continue;
             }
-            let suffix = run.cancel_failback(state.level);
+            let suffix = run.cancel_failback();
             run.record_event(author, format!("halted: {reason}{suffix}"));
             run.phase = RunPhase::Halted { why: reason };
             return;
         }
         for step in steps {
-            attempt::retry_failed(run, step, author, index, state.level);
+            attempt::retry_failed(run, step, author, index);
             attempt::start_pending(run, &step.id, step.parallel, author.when, index);
         }
         if !steps.iter().all(|step| run.steps.get(&step.id).is_some_and(StepState::is_finished)) {
@@ -284,12 +283,12 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
     if run.steps.get(&step.id).is_none_or(|current| current.began.is_some() || current.verdict != StepStatus::Open) {
         return;
     }
-    let verdict = match skip_reason_of(run, step, state.level) {
+    let verdict = match skip_reason_of(run, step) {
         Err(reason) => StepStatus::Failed { why: reason },
         Ok(Some(skip_reason)) => StepStatus::Skipped { why: skip_reason },
         Ok(None) => match &step.work {
             StepOperation::Act { tasks } if tasks.is_empty() => {
-                StepStatus::Done { note: text!(state.level, step_without_hosts, "no hosts to run on"), by: None }
+                StepStatus::Done { note: "no hosts to run on".to_owned(), by: None }
             }
             StepOperation::Act { .. } => match scope::resolve(run, step, state.level)
                 .and_then(|()| synchronous_set::prepare_step(state, run, step))
@@ -320,16 +319,9 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
                 // level 3).
                 let waits_for_connected = state.level.has(GatedClusterFeature::LeaseOverridePerHost);
                 if let Some(reason) = overridden.as_ref().filter(|_| needs_fencing) {
-                    let note = if waits_for_connected {
-                        text!(
-                            state.level,
-                            lease_overridden,
-                            "not waiting for the old primary's unreachable hosts because the lease check is overridden: {reason}",
-                            reason
-                        )
-                    } else {
-                        format!(released!(lease_overridden_before_level_3), reason = reason)
-                    };
+                    let note = format!(
+                        "not waiting for the old primary's unreachable hosts because the lease check is overridden: {reason}"
+                    );
                     run.record_event(author, note);
                 }
                 let waits = needs_fencing && (overridden.is_none() || waits_for_connected);
@@ -380,10 +372,10 @@ pub(crate) fn transfer_now(state: &mut ReplicatedState, run: &mut Run, step: &Pl
 }
 
 /// Updates which steps are waiting for their maintenance window. Returns whether any step waits.
-fn await_windows(run: &mut Run, steps: &[PlanStep], author: &ChangeAuthor, level: FeatureLevel) -> bool {
+fn await_windows(run: &mut Run, steps: &[PlanStep], author: &ChangeAuthor) -> bool {
     let mut any_waits = false;
     for step in steps {
-        let waits = must_wait(run, step, level);
+        let waits = must_wait(run, step);
         any_waits |= waits;
         let Some(state) = run.steps.get_mut(&step.id) else { continue };
         match (waits, &state.verdict) {
@@ -392,11 +384,7 @@ fn await_windows(run: &mut Run, steps: &[PlanStep], author: &ChangeAuthor, level
                 if let Some(window) = step.window.as_ref().filter(|window| !window.is_open(author.when)) {
                     run.record_event(
                         author,
-                        format!(
-                            "step {} waits for {}",
-                            step.id,
-                            released_text::window_wait(window, author.when, level)
-                        ),
+                        format!("step {} waits for {}", step.id, window.describe_wait(author.when)),
                     );
                 }
             }
@@ -409,7 +397,7 @@ fn await_windows(run: &mut Run, steps: &[PlanStep], author: &ChangeAuthor, level
 
 /// Returns whether the step must wait for its maintenance window. Only an `OpenWindow` log entry or an override ends
 /// the wait.
-fn must_wait(run: &Run, step: &PlanStep, level: FeatureLevel) -> bool {
+fn must_wait(run: &Run, step: &PlanStep) -> bool {
     let Some(state) = run.steps.get(&step.id) else { return false };
     step.window.is_some()
         && state.began.is_none()
@@ -418,20 +406,17 @@ fn must_wait(run: &Run, step: &PlanStep, level: FeatureLevel) -> bool {
         && run.overridden("window").is_none()
         // Do not wait for the maintenance window if the step's condition is false, because the step will be skipped. If
         // the condition cannot be evaluated, the error is reported when the step starts.
-        && !matches!(skip_reason_of(run, step, level), Ok(Some(_)))
+        && !matches!(skip_reason_of(run, step), Ok(Some(_)))
 }
 
 /// Returns `Ok(None)` if the step's condition is true, or `Ok(Some(reason))` if the step is skipped.
-fn skip_reason_of(run: &Run, step: &PlanStep, level: FeatureLevel) -> Result<Option<String>, String> {
+fn skip_reason_of(run: &Run, step: &PlanStep) -> Result<Option<String>, String> {
     match &step.condition {
         StepCondition::Always => Ok(None),
         StepCondition::Never(expression) => Ok(Some(format!("when: {expression} is false"))),
         StepCondition::Deferred(text) => {
-            let expression = Expression::parse(text).map_err(|error| released_text::expression_error(&error, level))?;
-            match expression
-                .evaluate(&scope::step_scope(run, step))
-                .map_err(|error| released_text::expression_error(&error, level))?
-            {
+            let expression = Expression::parse(text).map_err(|error| error.to_string())?;
+            match expression.evaluate(&scope::step_scope(run, step)).map_err(|error| error.to_string())? {
                 Value::Bool(true) => Ok(None),
                 Value::Bool(false) => Ok(Some(format!("when: {text} is false"))),
                 other => Err(format!("when: {text} is {other}, not true or false")),
@@ -449,7 +434,7 @@ fn finish_run(run: &mut Run, author: &ChangeAuthor, phase: RunPhase, level: Feat
     run.record_event(
         author,
         if level.has(GatedClusterFeature::DetailedHistory) {
-            text!(level, run_finished, "run finished: {outcome}", outcome)
+            format!("run finished: {outcome}")
         } else {
             outcome.to_owned()
         },

@@ -6,7 +6,6 @@
 use baton_model::{
     action::{
         ActionParams as _,
-        exec::ExecCheckParams,
         mysql::{MySqlServer, MySqlStateParams},
         sql::{Connection, SqlQueryParams},
     },
@@ -41,13 +40,6 @@ pub enum DiscoveryQuery {
         user: String,
         secret: String,
     },
-    /// The same for MariaDB, as earlier releases of `baton` ask for it.
-    MariaDb {
-        host: String,
-        port: Option<u16>,
-        user: String,
-        secret: String,
-    },
 }
 
 /// A query of SQL Server's or PostgreSQL's system catalog.
@@ -64,21 +56,6 @@ pub enum CatalogQuery {
     SlonyClusters,
     SlonySets { cluster: String },
 }
-
-/// `SET GLOBAL` changes a variable's origin to SQL. With any other origin, a writable server also starts writable.
-const MARIADB_QUERY: &str = r"
-SELECT VERSION() AS version, @@port AS port, @@server_id AS server_id, @@log_bin AS log_bin,
-  @@log_slave_updates AS log_slave_updates, @@gtid_strict_mode AS gtid_strict_mode,
-  @@slave_parallel_threads AS slave_parallel_threads, @@gtid_current_pos AS gtid_current_pos,
-  CONCAT(@@global.read_only) IN ('0', 'OFF') AS writable,
-  (SELECT global_value_origin FROM information_schema.system_variables WHERE variable_name = 'READ_ONLY')
-    AS read_only_origin,
-  (SELECT COALESCE(GROUP_CONCAT(grantee SEPARATOR ', '), '') FROM information_schema.user_privileges
-    WHERE privilege_type = 'READ_ONLY ADMIN'
-    AND SUBSTRING_INDEX(grantee, '@', 1) NOT IN (QUOTE('root'), QUOTE('mysql'), QUOTE(SUBSTRING_INDEX(USER(), '@', 1))))
-    AS read_only_admins;
-SHOW SLAVE STATUS;
-";
 
 impl DiscoveryQuery {
     /// Returns the name and the parameters of the action.
@@ -101,17 +78,6 @@ impl DiscoveryQuery {
                 (
                     MySqlStateParams::SPEC.name,
                     json!(MySqlStateParams { server, tables: true, servers: Vec::new(), expect: None }),
-                )
-            }
-            Self::MariaDb { host, port, user, secret } => {
-                let mut argv =
-                    vec![mysql_client(MySqlFlavor::MariaDb, None), format!("--host={host}"), format!("--user={user}")];
-                argv.extend(port.map(|port| format!("--port={port}")));
-                argv.extend(["--connect-timeout=3", "--vertical"].map(str::to_owned));
-                let environment = json!({ "MYSQL_PWD": secret_reference(secret) });
-                (
-                    ExecCheckParams::SPEC.name,
-                    json!({ "argv": argv, "environment": environment, "stdin": MARIADB_QUERY }),
                 )
             }
         }

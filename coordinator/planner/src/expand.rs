@@ -56,6 +56,8 @@ pub struct ExpansionFileSources<'a> {
 
 /// The feature level to expand for if there is no cluster to ask.
 pub const NEWEST_LEVEL: u32 = 10;
+/// The lowest feature level for which the built-in products can be expanded.
+pub const OLDEST_LEVEL: u32 = 9;
 /// The lowest feature level at which the built-in products expand as they do at [`NEWEST_LEVEL`].
 pub const COMPLETE_EXPANSION_LEVEL: u32 = 10;
 

@@ -14,7 +14,6 @@ pub mod window_overlap;
 pub mod sample;
 pub mod drift;
 pub mod adoption;
-pub mod alias;
 pub mod catch_up;
 pub mod prediction;
 pub mod validate;

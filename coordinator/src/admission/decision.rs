@@ -114,6 +114,11 @@ impl RunAdmissionDecision {
         self.blockers.into_iter().next().or(self.unready_target)
     }
 
+    /// Drops the blocker that `--override lease` lifts.
+    pub fn assume_primary_is_off(&mut self) {
+        self.blockers.retain(|fault| fault.code != btn::OLD_PRIMARY_UNFENCED);
+    }
+
     pub fn first_blocker(self) -> Option<Fault> {
         self.blockers.into_iter().next()
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use baton_engine::{apply::check_data_loss_accepted, level::FeatureLevel};
+use baton_engine::apply::check_data_loss_accepted;
 use baton_model::{
     data_loss::{DataLossAcceptance, DataLossEstimate},
     expression::Expression,
@@ -26,7 +26,7 @@ pub fn check_data_loss_acceptance(
     shown: &[u8],
 ) -> Result<DataLossAcceptance, Fault> {
     let confirmation = Some(typed).filter(|typed| !typed.is_empty());
-    check_data_loss_accepted(plan, confirmation, FeatureLevel::SUPPORTED).map_err(|refused| {
+    check_data_loss_accepted(plan, confirmation).map_err(|refused| {
         let ExecutionPlan { group, runbook, .. } = plan;
         let remedy = format!(
             "Review the data-loss estimate (\"baton plan {group} {runbook}\"), then pass --accept-data-loss={group}."

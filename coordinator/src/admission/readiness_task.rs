@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use baton_engine::{command::LogCommand, level::GatedClusterFeature, state};
+use baton_engine::{command::LogCommand, state};
 use baton_log::RaftLog;
 use baton_model::{
     digest::Digest,
@@ -339,18 +339,15 @@ impl RunbookReadinessChecker {
     async fn check_group(&self, name: &GroupName) {
         let results = self.check_runbooks(name).await;
         let now = self.proposer.now();
-        let recorded = self.log.with(|replica| {
-            let known = replica.state.level.has(GatedClusterFeature::RunbookReadiness);
-            replica.state.groups.get(name).map(|group| (known, group.readiness.clone()))
-        });
+        let recorded = self.log.with(|replica| replica.state.groups.get(name).map(|group| group.readiness.clone()));
         let changes = {
             let mut term_state = self.lock();
             // The schedule is gone if the Raft leader changed or the group was removed during the check.
             let Some(schedule) = term_state.groups.get_mut(name) else { return };
             schedule.busy = false;
-            let (Some(results), Some((is_persisted, recorded))) = (results, recorded) else { return };
+            let (Some(results), Some(recorded)) = (results, recorded) else { return };
             schedule.apply_results(results, &recorded, now);
-            if is_persisted { schedule.unrecorded_results(&recorded) } else { BTreeMap::new() }
+            schedule.unrecorded_results(&recorded)
         };
         if changes.is_empty() {
             return;
@@ -373,7 +370,7 @@ impl RunbookReadinessChecker {
             let mut decision = admission.check_cached(plan, RunTrigger::Operator);
             // The operator confirms that the primary is off when starting the failover, so that is no readiness problem.
             if plan.is_failover() {
-                decision.blockers.retain(|fault| fault.code != btn::OLD_PRIMARY_UNFENCED);
+                decision.assume_primary_is_off();
             }
             decision.first_blocker_or_unready_target()
         };

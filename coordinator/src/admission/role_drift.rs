@@ -17,7 +17,6 @@ use baton_model::{
 };
 use baton_planner::{
     PlanRequest, adoption,
-    alias::RunbookAlias,
     drift::{PrimaryRoleDrift, RecordedPrimaryStatus},
 };
 
@@ -76,12 +75,6 @@ pub fn resolve_request(
     request: PlanRequest,
     observed: impl FnOnce() -> ObservedRoleChanges,
 ) -> Result<(Arc<Runbook>, PlanRequest), Fault> {
-    if let Some(alias) = RunbookAlias::find(group, &request.runbook) {
-        let target = definitions::runbook_of(stored, group.name.as_str(), &alias.target())?;
-        let (runbook, request) = alias.resolve(&target, request);
-        return Ok((Arc::new(runbook), request));
-    }
-
     let is_adoption = request.runbook.as_str() == ADOPT;
     if is_adoption && !stored.definition.runbooks.contains_key(&request.runbook) {
         return resolve_builtin_adoption(stored, group, request, observed());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use baton_engine::{command::LogCommand, level::GatedClusterFeature};
+use baton_engine::command::LogCommand;
 use baton_model::{
     author::ChangeActor,
     discovery::{DISCOVER_CHECK, DiscoveryResponse},
@@ -56,13 +56,10 @@ impl OperatorApi {
                 format!("{query:?} on {}:{}/{}", connection.host, connection.port(), connection.database)
             }
             DiscoveryQuery::MySqlState { flavor, host, .. } => format!("{}'s settings on {host}", flavor.name()),
-            DiscoveryQuery::MariaDb { host, .. } => format!("MariaDB's settings on {host}"),
         };
         tracing::info!(who = %actor, %host, query, "running a discovery query");
-        if self.log.with(|replica| replica.state.level.has(GatedClusterFeature::AuditedDiscovery)) {
-            let command = LogCommand::RecordDiscovery { host: host.clone(), query };
-            self.proposer.propose(actor.clone(), "", None, command).await.map_err(status_of)?;
-        }
+        let command = LogCommand::RecordDiscovery { host: host.clone(), query };
+        self.proposer.propose(actor.clone(), "", None, command).await.map_err(status_of)?;
         Ok(())
     }
 

@@ -1,16 +1,14 @@
 //! Checks operator requests against role drift: the hosts report a different primary than the one Baton has recorded.
 //! The sampler queries the hosts, and [`crate::admission::role_drift`] evaluates their responses.
 
-use baton_engine::{level::GatedClusterFeature, state};
 use baton_model::{
     ids::GroupName,
     plan::{ExecutionPlan, RunbookKind},
     runbook::ADOPT,
 };
 use baton_proto::v1::PlanRequest;
-use tonic::Status;
 
-use super::{errors::status_of, operator::OperatorApi};
+use super::operator::OperatorApi;
 use crate::admission::role_drift::{self, ObservedRoleChanges};
 
 /// How many times the hosts are polled to refresh their roles. A host's role counts only after two consecutive polls
@@ -35,23 +33,6 @@ impl OperatorApi {
 
     pub(super) fn observed_roles(&self, group: &GroupName) -> ObservedRoleChanges {
         ObservedRoleChanges { drift: self.sampler.drift(group), rejoined: self.sampler.reattached_members(group) }
-    }
-
-    /// If the request uses the built-in `adopt` runbook, checks that the cluster's feature level (compatibility
-    /// version) supports it. Older coordinators do not know that runbook.
-    pub(super) async fn require_adoption_level(&self, request: &PlanRequest) -> Result<(), Status> {
-        if request.runbook != ADOPT {
-            return Ok(());
-        }
-        let has_none = |group: &state::Group| !group.definition.runbooks.keys().any(|name| name.as_str() == ADOPT);
-        let is_builtin = self.log.with(|replica| {
-            let group = GroupName::new(&*request.group).ok()?;
-            replica.state.groups.get(&group).map(has_none)
-        });
-        match is_builtin {
-            Some(true) => self.proposer.require_level(GatedClusterFeature::Adopt.level()).await.map_err(status_of),
-            _ => Ok(()),
-        }
     }
 
     /// Returns a warning if the hosts report a different primary than the recorded one. The warning is for the runs
@@ -104,8 +85,7 @@ mod tests {
                 api.sampler.inject_response(&shop, host, &TimestampedHostSample::new(now.plus(TimeSpan(later)), data));
             }
         }
-        assert_eq!(refused("failover"), None, "drift is ignored below the required feature level");
-        api.require_adoption_level(&request("adopt")).await.expect("every coordinator supports adoption");
+
         assert_eq!(refused("failover").map(|fault| fault.code).as_deref(), Some("BTN-0178"));
         let status: SystemStatusView =
             serde_json::from_slice(&api.status(&VisibleGroups::default()).await.expect("a status"))

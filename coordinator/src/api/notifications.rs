@@ -4,14 +4,13 @@
 
 use baton_engine::{
     command::{DefinitionSource, LogCommand, ProposalResult},
-    level::GatedClusterFeature,
     state::ReplicatedState,
 };
 use baton_model::{
     author::ChangeActor,
     ids::GroupName,
     lint::{ConfigFileKind, check_values, detect_file_kind},
-    notifications::{NotificationChannel, NotificationConfig, NotificationSeverity},
+    notifications::{NotificationConfig, NotificationSeverity},
     parse::parse_notices,
     view::AppliedNotificationConfig,
 };
@@ -41,16 +40,6 @@ pub(super) fn find_notifications_file(files: &[DefinitionSource]) -> Result<Opti
 }
 
 impl OperatorApi {
-    /// Checks that the cluster's feature level supports this notification file. Called before anything is written.
-    pub(super) async fn require_notifications_level(&self, update: &NotificationsUpdate) -> Result<(), Status> {
-        let feature = match update.notices.channels.values().any(NotificationChannel::requires_level_7) {
-            _ if update.notices.console.is_some() => GatedClusterFeature::NotificationLinks,
-            true => GatedClusterFeature::WebhookHeaders,
-            false => GatedClusterFeature::Notifications,
-        };
-        self.proposer.require_level(feature.level()).await.map_err(status_of)
-    }
-
     /// Applies a notification file. `id` is the request id that makes this idempotent, or `None` for a dry run.
     pub(super) async fn apply_notices(
         &self,
@@ -100,12 +89,9 @@ impl OperatorApi {
         };
         let results = self.notifier.test_channel(&source.text, channel).await;
 
-        // The test must also work while older coordinators cannot store its result.
         let passed = results.iter().all(|result| result.fault.is_none());
         let command = LogCommand::RecordChannelTest { channel: name.clone(), passed };
-        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
-            tracing::warn!(%error, channel, "the result of the channel's test is not recorded");
-        }
+        self.proposer.propose(self.proposer.local_actor(), "", None, command).await.map_err(status_of)?;
         document(&results)
     }
 

@@ -4,9 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use baton_engine::{
-    apply::skips_all_hosts,
     command::{DefinitionSource, LogCommand, Proposal, TaskSelector},
-    level::GatedClusterFeature,
+    level::FeatureLevel,
     state::{self, ReplicatedState},
 };
 use baton_log::RaftLog;
@@ -39,10 +38,7 @@ use crate::{
         notifications,
         views::json,
     },
-    authorization::{
-        AuthorizationTarget, OperatorApiCall,
-        host_access::{self, HOST_GRANTS},
-    },
+    authorization::{AuthorizationTarget, OperatorApiCall, host_access},
     blocking,
     cluster::restore::DisasterRecoveryHandle,
     leases::{renewal::LeaseRenewalManager, requirements},
@@ -81,7 +77,10 @@ impl OperatorApi {
     /// Linearizable read barrier: on return, this node's state reflects every entry committed before the call.
     pub(super) async fn read_barrier(&self) -> Result<(), Status> {
         let read = self.log.read_index().await;
-        read.map_err(|error| status_of_read(error, self.log.status().members.len(), self.log.quorum_confirmation_age()))
+        read.map_err(|error| {
+            status_of_read(error, self.log.status().members.len(), self.log.quorum_confirmation_age())
+        })?;
+        self.proposer.require_level(FeatureLevel::OLDEST_LIVE).await.map_err(status_of)
     }
 
     /// Like [`Self::read_barrier`], but settles for this node's last known state if it has lost the quorum.
@@ -159,9 +158,8 @@ impl OperatorApi {
         let groups = groups.map_err(|diagnostics| invalid_files(&diagnostics))?;
         let access = self.new_access(&actor, &files)?;
         let notifications = notifications::find_notifications_file(&files)?;
-        if let Some(update) = &notifications {
+        if notifications.is_some() {
             self.authorize(&actor, OperatorApiCall::DefineNotices, AuthorizationTarget::default())?;
-            self.require_notifications_level(update).await?;
         }
         if groups.is_empty() && access.is_none() && notifications.is_none() {
             return Err(error_status(
@@ -199,19 +197,7 @@ impl OperatorApi {
         if let Some(fault) = definitions::check_groups_per_host(&groups, &state) {
             return Err(to_status(&fault));
         }
-        let needed = groups.iter().filter_map(|(group, definition)| {
-            validate_runbooks::required_level(definition).or_else(|| {
-                definitions::accepts_two_primaries(group).then_some(GatedClusterFeature::AcceptTwoPrimaries.level())
-            })
-        });
-        let access_level = access.as_ref().map(|access| {
-            if access.operators.values().any(|right| right.hosts.is_some()) {
-                HOST_GRANTS
-            } else {
-                GatedClusterFeature::AccessRules.level()
-            }
-        });
-        if let Some(level) = needed.chain(access_level).max() {
+        if let Some(level) = groups.iter().map(|(_, definition)| validate_runbooks::required_level(definition)).max() {
             self.proposer.require_level(level).await.map_err(status_of)?;
         }
         // Read the state again, because it may have changed while the checks above were awaited.
@@ -338,9 +324,6 @@ impl OperatorApi {
         let accepts_loss = accepts_data_loss(&request);
         if let LogCommand::SkipTasks { run, target } = &command {
             self.admission().check_skip(run, target, accepts_loss).map_err(|fault| to_status(&fault))?;
-            if self.log.with(|replica| skips_all_hosts(&replica.state, run, target)) {
-                self.proposer.require_level(GatedClusterFeature::SkipOneHost.level()).await.map_err(status_of)?;
-            }
         }
         let id = (!request.request_id.is_empty()).then_some(request.request_id.clone());
         // The engine refuses a skip without a reason.

@@ -15,7 +15,6 @@ use baton_model::{
     outcome::Fault,
     view::{PlanView, RunView, SiteMoveView},
 };
-use baton_planner::alias::RunbookAlias;
 use baton_proto::{
     act::{ActCommand, AutoAction, DrillAction, RunAction},
     v1::{ActRequest, PlanRequest},
@@ -26,7 +25,7 @@ use tonic::Status;
 use super::operator::OperatorApi;
 use crate::{
     authorization::{AuthorizationTarget, OperatorApiCall, VisibleGroups, access_denial, host_access},
-    state::{definitions, replica::StateReplica},
+    state::replica::StateReplica,
 };
 
 #[cfg(test)]
@@ -164,19 +163,10 @@ impl OperatorApi {
         self.authorize(actor, OperatorApiCall::Plan, AuthorizationTarget::group(&group))
     }
 
-    /// Returns the runbook that the request would run, which for an alias is its target.
-    fn requested_runbook(&self, plan_request: &PlanRequest) -> Option<RunbookName> {
-        let name = RunbookName::new(&*plan_request.runbook).ok()?;
-        let group = GroupName::new(&*plan_request.group).ok();
-        let definition = group.and_then(|group| self.with_group(&group, definitions::group_of).ok());
-        let alias = definition.and_then(|definition| RunbookAlias::find(&definition, &name));
-        Some(alias.map_or(name, RunbookAlias::target))
-    }
-
     /// Whether the access file lets the operator query hosts for a dry run.
     pub(super) fn may_query_hosts(&self, actor: &ChangeActor, plan_request: &PlanRequest) -> bool {
         let Ok(group) = GroupName::new(&*plan_request.group) else { return false };
-        let runbook = self.requested_runbook(plan_request);
+        let runbook = RunbookName::new(&*plan_request.runbook).ok();
         let target = AuthorizationTarget { group: Some(&group), runbook: runbook.as_ref() };
         self.authorize(actor, OperatorApiCall::QueryHosts, target).is_ok()
             && self.authorize_hosts(actor, &group).is_ok()
@@ -189,7 +179,7 @@ impl OperatorApi {
         accepts_loss: bool,
     ) -> Result<(), Status> {
         let Ok(group) = GroupName::new(&*plan_request.group) else { return Ok(()) };
-        let runbook = self.requested_runbook(plan_request);
+        let runbook = RunbookName::new(&*plan_request.runbook).ok();
         let target = AuthorizationTarget { group: Some(&group), runbook: runbook.as_ref() };
         self.authorize(actor, OperatorApiCall::Start, target)?;
         self.authorize_hosts(actor, &group)?;
@@ -242,7 +232,7 @@ impl OperatorApi {
             let is_drill = matches!(command, ActCommand::Drill { .. });
             let drills = group.as_ref().filter(|_| is_drill).and_then(|group| self.drills(group).ok());
             let runbooks: Vec<RunbookName> = match (plan_request, drills) {
-                (Some(plan_request), _) => self.requested_runbook(plan_request).into_iter().collect(),
+                (Some(plan_request), _) => RunbookName::new(&*plan_request.runbook).ok().into_iter().collect(),
                 // A drill moves the primary away with one runbook and back with another, and the operator needs
                 // permission for both. An operator who may not move the primary back must not move it away.
                 (None, Some(drills)) => vec![drills.there, drills.back],

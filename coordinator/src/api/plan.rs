@@ -18,11 +18,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
     view::PlanView,
 };
-use baton_planner::{
-    DependencyPrimaries, PlanRequest as PlannerRequest,
-    alias::{LossyPlanChoice, RunbookAlias},
-    target::is_last_resort,
-};
+use baton_planner::{DependencyPrimaries, PlanRequest as PlannerRequest, target::is_last_resort};
 use baton_proto::v1::{PlanRequest, StartReply, StartRequest};
 use baton_wire::fault::to_status;
 use bytes::Bytes;
@@ -92,20 +88,14 @@ impl OperatorApi {
                     &request,
                 );
             }
-            let alias = RunbookAlias::find(&definition, &request.runbook);
             let observed_roles = || self.observed_roles(&group_name);
             let (runbook, mut request) = role_drift::resolve_request(group, &definition, request, observed_roles)?;
             // Admission requires the acceptance. The operator sees the plan and the estimate of the loss first.
-            request.accepted_data_loss |= is_last_resort(&runbook, &planning_state, &request)
-                && alias.is_none_or(|alias| alias.lossy_plan != LossyPlanChoice::Never);
+            request.accepted_data_loss |= is_last_resort(&runbook, &planning_state, &request);
             let mut plan = baton_planner::plan(&definition, &runbook, &planning_state, &request)?;
             // If the runbook can do without the missing proof, show that plan, with its estimate of the loss.
-            let prefers_lossy = || match alias.map(|alias| alias.lossy_plan) {
-                Some(LossyPlanChoice::Always) => true,
-                Some(LossyPlanChoice::Never) => false,
-                None => self.admission().observe(&group_name).missing_proof(group, &plan).is_some(),
-            };
-            if plan.kind == RunbookKind::Forced && !plan.loses_data && prefers_lossy() {
+            let lacks_proof = || self.admission().observe(&group_name).missing_proof(group, &plan).is_some();
+            if plan.kind == RunbookKind::Forced && !plan.loses_data && lacks_proof() {
                 let accepting = PlannerRequest { accepted_data_loss: true, ..request };
                 let lossy = baton_planner::plan(&definition, &runbook, &planning_state, &accepting)?;
                 plan = if lossy.loses_data { lossy } else { plan };
@@ -124,7 +114,6 @@ impl OperatorApi {
         may_query_hosts: bool,
     ) -> Result<Bytes, Status> {
         if may_query_hosts {
-            self.require_adoption_level(plan_request).await?;
             self.refresh_roles_for_adoption(plan_request).await;
             // A plan contains the primary's sampled settings, so the first sample after a run would outdate it.
             self.sampler.refresh_outdated(&parse_name(&plan_request.group)?).await;
@@ -205,14 +194,13 @@ impl OperatorApi {
         if let Some(ProposalResult::Started { run }) = known {
             return Ok(StartReply { run: run.to_string(), ..StartReply::default() });
         }
-        self.require_adoption_level(&plan_request).await?;
         self.refresh_roles_for_adoption(&plan_request).await;
         let plan = blocking::run_now(|| self.make_plan(&plan_request));
         // An open run is the first thing to know, even if the plan is invalid too.
         let busy = self.log.with(|replica| {
             let (state, group) = (&replica.state, GroupName::new(&*plan_request.group).ok()?);
             let run = plan.as_ref().map_or_else(|_| state.blocking_run(&group), |plan| blocking_run(state, plan))?;
-            Some(group_busy(&group, &run.id, state.level))
+            Some(group_busy(&group, &run.id))
         });
         if let Some(busy) = busy {
             return Err(to_status(&busy));

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use baton_engine::{
-    command::LogCommand,
-    level::{FeatureLevel, GatedClusterFeature},
-};
+use baton_engine::command::LogCommand;
 use baton_model::{
     access::AccessRules,
     author::ChangeActor,
@@ -26,10 +23,7 @@ use super::{
     operator::OperatorApi,
     views::json,
 };
-use crate::proposer::ProposalError;
 
-/// The feature level (cluster-wide compatibility version) from which each certificate revocation has an ID.
-const REVOCATION_IDS: FeatureLevel = GatedClusterFeature::RevocationIds.level();
 /// How long a disaster recovery counts as recent. A recovery can lose certificate revocations, so during this time an
 /// operator may be repeating a revocation that was lost.
 const RECENT_RECOVERY: TimeSpan = TimeSpan::from_secs(30 * 86_400);
@@ -45,7 +39,7 @@ impl OperatorApi {
         request: Revocation<'_>,
     ) -> Result<Bytes, Status> {
         let subject = parse_revocation_target(request.subject, &actor)?;
-        let revocation = self.revocation_id(&subject, request.id).await?;
+        let revocation = self.revocation_id(&subject, request.id)?;
         if !request.anyway {
             self.check_replacement(&subject, revocation)?;
         }
@@ -81,8 +75,7 @@ impl OperatorApi {
         self.log.with(|replica| {
             // An earlier revocation may cover a certificate that only another leader has seen.
             let earlier = replica.state.revoked.get(subject.as_str()).copied();
-            let until = presented.map(|replaced| Moment(replaced.0)).max(earlier);
-            until.filter(|_| replica.state.level.has(GatedClusterFeature::RevokedReplacements))
+            presented.map(|replaced| Moment(replaced.0)).max(earlier)
         })
     }
 
@@ -90,13 +83,8 @@ impl OperatorApi {
         self.log.with(|replica| replica.state.revocation_ids.get(subject.as_str()).cloned())
     }
 
-    /// Returns the ID for a new revocation. Returns `None` if the certificates must instead be revoked by their issue
-    /// time, because older coordinators and older `baton` versions do not support revocation IDs.
-    async fn revocation_id(
-        &self,
-        subject: &CertificateSubject,
-        requested: &str,
-    ) -> Result<Option<RevocationId>, Status> {
+    /// Returns the ID for a new revocation, or `None` if the certificates are revoked by their issue time.
+    fn revocation_id(&self, subject: &CertificateSubject, requested: &str) -> Result<Option<RevocationId>, Status> {
         if requested.is_empty() {
             // The request has no revocation ID. Generate one anyway if an earlier revocation of this identity used an
             // ID. Going back to revoking by issue time could make a revoked certificate valid again.
@@ -104,12 +92,7 @@ impl OperatorApi {
                 .stored_revocation_id(subject)
                 .map(|_| RevocationId::generate(&RandomSource::from_system())));
         }
-        let id: RevocationId = parse_name(requested)?;
-        match self.proposer.require_level(REVOCATION_IDS).await {
-            Ok(()) => Ok(Some(id)),
-            Err(ProposalError::Refused(_)) => Ok(None),
-            Err(error) => Err(status_of(error)),
-        }
+        parse_name(requested).map(Some)
     }
 
     /// Prevents a replacement certificate from being revoked by mistake.

@@ -99,10 +99,7 @@ impl OperatorApi {
                 format!("a run of {} that accepts data loss cannot be scheduled.", plan.group),
                 "Schedule it without --accept-data-loss, or start it yourself at that time.",
             )),
-            at => {
-                check_schedulable(plan, Moment(at), self.proposer.now(), self.log.with(|replica| replica.state.level))
-                    .map_err(|fault| to_status(&fault))
-            }
+            at => check_schedulable(plan, Moment(at), self.proposer.now()).map_err(|fault| to_status(&fault)),
         }
     }
 

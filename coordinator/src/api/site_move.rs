@@ -57,7 +57,7 @@ impl OperatorApi {
         request: &SitePlanRequest,
         is_operator: bool,
     ) -> Result<SitePlanView, Status> {
-        self.check_schedule_options(request).await?;
+        Self::check_schedule_options(request)?;
         let site = blocking::run_queued(|| self.plan_site_move(actor, request)).await;
         let mut site = site.map_err(|fault| to_status(&fault))?;
         let is_operator = is_operator && self.authorize(actor, OperatorApiCall::Start, Default::default()).is_ok();
@@ -177,7 +177,7 @@ impl OperatorApi {
         if let Some(ProposalResult::SiteMoveStarted { id }) = request_id.as_ref().and_then(cached) {
             return Ok(id);
         }
-        self.check_schedule_options(plan_request).await?;
+        Self::check_schedule_options(plan_request)?;
         let (typed, from) = (&request.accepted_data_loss, &plan_request.from);
         if !typed.is_empty() && typed != from {
             let message = format!("the loss of data is not accepted: {typed:?} was typed, not {from:?}.");

@@ -9,11 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use baton_engine::{
-    command::GroupDefinition,
-    level::{FeatureLevel, GatedClusterFeature},
-    state::ReplicatedState,
-};
+use baton_engine::{command::GroupDefinition, state::ReplicatedState};
 use baton_model::{
     access::{AccessRules, OperatorPermissions, OperatorRole},
     group::Group,
@@ -22,10 +18,6 @@ use baton_model::{
 };
 
 use crate::state::definitions::reuse_stored_paths;
-
-/// The feature level (cluster-wide compatibility version) from which an access file can grant hosts to operators. Below
-/// this level, host access is not enforced for existing groups.
-pub const HOST_GRANTS: FeatureLevel = GatedClusterFeature::HostGrants.level();
 
 /// Returns the first of `hosts` that an operator with these permissions may not use.
 fn forbidden_host<'a>(
@@ -82,7 +74,7 @@ fn host_refused(operator: &str, permissions: &OperatorPermissions, group: &Group
 
 /// Returns an error if the operator may not run commands on the hosts of an existing group.
 pub fn check_run(state: &ReplicatedState, operator: &str, group: &GroupName) -> Option<Fault> {
-    let access = state.access.as_deref().filter(|_| state.level.has(GatedClusterFeature::HostGrants))?;
+    let access = state.access.as_deref()?;
     let permissions = access.permissions_of(operator)?;
     let host = forbidden_host(state, &permissions, &state.groups.get(group)?.definition.hosts)?;
     // The operator is not entitled to this host. If the access file has no explicit host list for this operator,
@@ -94,8 +86,7 @@ pub fn check_run(state: &ReplicatedState, operator: &str, group: &GroupName) -> 
 /// Returns an alert if an admin may edit this group but may not use one of its hosts. [`check_run`] refuses that
 /// admin's commands.
 pub fn warning(state: &ReplicatedState, access: Option<&AccessRules>, group: &GroupName) -> Option<String> {
-    let (admin, host) =
-        find_overlap(state, access.filter(|_| state.level.has(GatedClusterFeature::HostGrants))?, group)?;
+    let (admin, host) = find_overlap(state, access?, group)?;
     Some(format!(
         "the access file does not grant host {host} to {admin}, who may edit this group: {admin} cannot \
          start runs in it; add the host to \"hosts\" of {admin}, or remove it from the group"

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_engine::level::{FeatureLevel, GatedClusterFeature};
+use baton_engine::level::FeatureLevel;
 use baton_log::{RaftNode, node_id::member_number};
 use baton_model::outcome::Fault;
 
@@ -264,9 +264,7 @@ impl ClusterMembership {
                 ),
             ));
         }
-        // The joining coordinator must support the cluster's feature level, and at least level 7. Older versions reuse
-        // their previous node id when they start with a new Raft log.
-        if joining.level < self.level.max(GatedClusterFeature::UniqueNodeIds.level()) {
+        if joining.level < self.level {
             return Err(Fault::new(
                 btn::COORDINATOR_TOO_OLD,
                 format!("cannot add {name}: it runs an older version than the leader."),

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use baton_engine::{command::LogCommand, level::GatedClusterFeature};
+use baton_engine::command::LogCommand;
 use baton_log::{RaftLog, node_id};
 use baton_model::{
     author::ChangeActor,
@@ -189,9 +189,7 @@ impl ClusterRecovery {
             for (host, marks) in reports {
                 let Some(evidence) = conflict::find(state, &leader, &marks) else { continue };
                 let groups = conflict::affected_groups(state, &host, &marks);
-                for group in groups.filter(|group| {
-                    state.level.has(GatedClusterFeature::RecoveryChecks) && state.groups[group].disputed.is_none()
-                }) {
+                for group in groups.filter(|group| state.groups[group].disputed.is_none()) {
                     disputes.entry(group).or_insert_with(|| format!("{host} {evidence}"));
                 }
                 hosts.insert(host, evidence);

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use baton_engine::level::FeatureLevel;
 use baton_model::outcome::Fault;
 use baton_platform::{
     address::HostPort,
@@ -15,7 +16,9 @@ use baton_platform::{
     identity::IdentityName,
     tls::{ConnectOptions, MtlsConnector},
 };
+use baton_proto::v1::{ReachedRequest, coordinators_client::CoordinatorsClient};
 use futures::future::join_all;
+use tonic::transport::Channel;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
 use crate::config::{CoordinatorConfig, CoordinatorMemberConfig};
@@ -39,6 +42,8 @@ pub async fn may_restart(
     connector: &MtlsConnector,
     clock: &dyn Clock,
 ) -> Result<(), Fault> {
+    check_running_versions(config, connector).await?;
+
     let position = config.members.values().position(|member| member.name == name).unwrap_or_default() as u64;
     let peers: Vec<&CoordinatorMemberConfig> = config.members.values().filter(|member| member.name != name).collect();
     if peers.is_empty() {
@@ -65,6 +70,25 @@ pub async fn may_restart(
     Err(Fault::new(btn::RESTART_RISKS_QUORUM, message, "Start the other coordinators, then restart this one."))
 }
 
+/// Refuses to roll from a release before [`FeatureLevel::OLDEST_LIVE`], which would stop the last old coordinator.
+async fn check_running_versions(config: &CoordinatorConfig, connector: &MtlsConnector) -> Result<(), Fault> {
+    let checks = config.members.values().map(|member| async move {
+        let mut client = CoordinatorsClient::new(connect(member, connector)?);
+        let reply = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, client.reached(ReachedRequest { clock_only: true }));
+        let level = FeatureLevel(reply.await.ok()?.ok()?.into_inner().level);
+        (level < FeatureLevel::OLDEST_LIVE).then_some(member.name.as_str())
+    });
+    let outdated = Vec::from_iter(join_all(checks).await.into_iter().flatten());
+    if outdated.is_empty() {
+        return Ok(());
+    }
+
+    let message =
+        format!("cannot upgrade one coordinator at a time: the release on {} is older than 0.5.0", outdated.join(", "));
+    let remedy = "Upgrade every coordinator and agent to 0.5.0 first, or all at once: see docs/how-to/upgrade.md.";
+    Err(Fault::new(btn::LEVEL_TOO_LOW, message, remedy))
+}
+
 /// Returns the time until the coordinator at `position` in the member list may restart, or zero if it may restart now.
 fn until_slot_ms(now_ms: u64, position: u64, members: u64) -> u64 {
     let round_ms = SLOT_MS * members;
@@ -79,13 +103,16 @@ async fn unhealthy_members(members: &[&CoordinatorMemberConfig], connector: &Mtl
     join_all(checks).await.into_iter().flatten().collect()
 }
 
-async fn is_healthy(member: &CoordinatorMemberConfig, connector: &MtlsConnector) -> bool {
-    let (Ok(address), Ok(name)) = (member.address.parse::<HostPort>(), member.name.parse::<IdentityName>()) else {
-        return false;
-    };
-    // Require the expected coordinator name, so that a different coordinator at this address is not counted as healthy.
+fn connect(member: &CoordinatorMemberConfig, connector: &MtlsConnector) -> Option<Channel> {
+    let (address, name) = (member.address.parse::<HostPort>().ok()?, member.name.parse::<IdentityName>().ok()?);
+    // Require the expected name, so that another coordinator at this address does not count.
     let options = ConnectOptions { coordinator: Some(name), ..connector.options().clone() };
-    let mut client = HealthClient::new(connector.with_options(options).channel(&address));
+    Some(connector.with_options(options).channel(&address))
+}
+
+async fn is_healthy(member: &CoordinatorMemberConfig, connector: &MtlsConnector) -> bool {
+    let Some(channel) = connect(member, connector) else { return false };
+    let mut client = HealthClient::new(channel);
     let response = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, client.check(HealthCheckRequest::default())).await;
     response
         .is_ok_and(|response| response.is_ok_and(|response| response.into_inner().status() == ServingStatus::Serving))

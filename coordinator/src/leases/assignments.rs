@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use baton_engine::{assign, level::FeatureLevel, state};
+use baton_engine::{assign, state};
 use baton_log::RaftLog;
 use baton_model::{
     assignment::{GROUPS_MAX, HostRole, RoleAssignment, RoleAssignmentList, SupervisionSettings},
@@ -47,7 +47,7 @@ struct CachedRoleAssignments {
     /// See [`index_to_confirm`].
     definition_index: u64,
     /// The other inputs of [`assign::supervision`] that change without a new revision.
-    supervision: (FeatureLevel, Option<CommitQuorum>, bool),
+    supervision: (Option<CommitQuorum>, bool),
     epoch: Epoch,
     yielding: bool,
     /// See [`assign::replaced_members`].
@@ -114,7 +114,7 @@ impl RoleAssignmentSender {
     /// Recomputes the role assignments of the groups that have changed, and returns the Raft log index of the state
     /// that was read. Group files are parsed outside the state lock, so that applying log entries is not delayed.
     pub fn refresh(&mut self, log: &RaftLog<StateReplica>) -> u64 {
-        let (changed, removed, index, recovery, level) = log.with(|replica| {
+        let (changed, removed, index, recovery) = log.with(|replica| {
             let removed = newly_removed_groups(&replica.state, &self.cache);
             let changed: Vec<_> = replica
                 .state
@@ -123,7 +123,7 @@ impl RoleAssignmentSender {
                 .filter_map(|(name, group)| {
                     let yielding = assign::is_demoting(&replica.state, name);
                     let defined = index_to_confirm(group, replica.state.open_run(name));
-                    let supervision = supervision_inputs(group, replica.state.level);
+                    let supervision = supervision_inputs(group);
                     let replaced = assign::replaced_members(group, replica.state.open_run(name));
                     let now = (group.revision, group.epoch, yielding, defined, &supervision, &replaced);
                     let known = self.cache.get(name).map(|own| {
@@ -134,7 +134,7 @@ impl RoleAssignmentSender {
                     (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced, defined, replaced))
                 })
                 .collect();
-            (changed, removed, replica.state.index, replica.state.last_recovery, replica.state.level)
+            (changed, removed, replica.state.index, replica.state.last_recovery)
         });
         for (name, released) in removed {
             self.replace(&name, Some(released));
@@ -160,7 +160,7 @@ impl RoleAssignmentSender {
                             server_probes: std::mem::take(&mut assignment.supervision.server_probes),
                             is_drained: assignment.member.as_ref().is_some_and(|member| drained.contains(member)),
                             start_steps: start_steps::plan(&group, &parsed, host, assignment).unwrap_or_default(),
-                            ..assign::supervision(&group, level, host, assignment.member.as_ref())
+                            ..assign::supervision(&group, host, assignment.member.as_ref())
                         };
                         if let Some(since) = assignment.member.as_ref().and_then(|member| replaced.get(member)) {
                             baton_planner::assign::add_replaced_components(
@@ -187,7 +187,7 @@ impl RoleAssignmentSender {
                 Some(CachedRoleAssignments {
                     revision,
                     definition_index: defined,
-                    supervision: supervision_inputs(&group, level),
+                    supervision: supervision_inputs(&group),
                     epoch,
                     yielding,
                     replaced,
@@ -283,8 +283,8 @@ impl RoleAssignmentSender {
     }
 }
 
-fn supervision_inputs(group: &state::Group, level: FeatureLevel) -> (FeatureLevel, Option<CommitQuorum>, bool) {
-    (level, group.has_quorum_fencing().then(|| group.replication.set.quorum()), group.is_primary_lost())
+fn supervision_inputs(group: &state::Group) -> (Option<CommitQuorum>, bool) {
+    (group.has_quorum_fencing().then(|| group.replication.set.quorum()), group.is_primary_lost())
 }
 
 /// Stores equal assignments once. The hosts of a member usually have the same one.

@@ -10,13 +10,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use baton_engine::{
-    assign,
-    command::LogCommand,
-    due::PendingLeaseExpiryWait,
-    level::{FeatureLevel, GatedClusterFeature},
-    state::Group,
-};
+use baton_engine::{assign, command::LogCommand, due::PendingLeaseExpiryWait, state::Group};
 use baton_log::RaftLog;
 use baton_model::ids::{Epoch, GroupName, HostName, RunId};
 use tokio::time::Instant;
@@ -152,7 +146,7 @@ impl FencingTracker {
                     self.track_running_components(group, host, &report, awaited);
                     if settled {
                         commands.extend(self.suspension_change(context, &replica.state, name, host));
-                        commands.extend(self.holder_record(context, replica.state.level, group, host, &report));
+                        commands.extend(self.holder_record(context, group, host, &report));
                     }
                 }
             }
@@ -200,12 +194,10 @@ impl FencingTracker {
     fn holder_record(
         &mut self,
         context: &FencingContext<'_>,
-        level: FeatureLevel,
         group: &Group,
         host: &HostName,
         report: &LastGroupReport,
     ) -> Option<LogCommand> {
-        let level_supported = level.has(GatedClusterFeature::LeaseAcknowledgement);
         let (name, epoch) = (report.lease_report.group.clone(), group.epoch);
         let holder = (name.clone(), epoch, host.clone());
         let holds = group.holding.contains(host);
@@ -226,7 +218,7 @@ impl FencingTracker {
             let confirms_standbys = failsafe.is_some_and(|standbys| report.lease_report.index >= standbys.index);
             let is_news = !holds || confirms_standbys;
             let due = honors_lease && is_news && should_propose(&mut self.record_proposed, (holder, true));
-            let index = level_supported.then_some(report.lease_report.index);
+            let index = Some(report.lease_report.index);
             return due.then(|| LogCommand::RecordHolding { group: name, host: host.clone(), epoch, index });
         };
         let within = stop_within(group);
@@ -236,8 +228,7 @@ impl FencingTracker {
             && context.sessions.session_of(host).is_some()
             && self.still_running.get(&holder).is_some_and(|since| since.elapsed() < within);
         let reported = !holds && group.doubted.contains_key(host);
-        let due =
-            level_supported && !is_stopping && !reported && should_propose(&mut self.record_proposed, (holder, false));
+        let due = !is_stopping && !reported && should_propose(&mut self.record_proposed, (holder, false));
         due.then(|| LogCommand::DoubtHolding { group: name, host: host.clone(), epoch, why: reason })
     }
 
@@ -247,9 +238,8 @@ impl FencingTracker {
         let dropped: Vec<(GroupName, u64, Vec<HostName>)> = context.log.with(|replica| {
             let state = &replica.state;
             let dropped = state.groups.iter().filter(|(_, group)| {
-                let idle = state.level.has(GatedClusterFeature::LeaseAcknowledgement) && group.open_run.is_none();
                 let is_removed = group.definition.lease.is_none() && group.lease_before.is_some();
-                idle && is_removed && group.replication.failsafe.is_empty()
+                group.open_run.is_none() && is_removed && group.replication.failsafe.is_empty()
             });
             dropped
                 .map(|(name, group)| (name.clone(), group.defined, assign::lease_holders(group).cloned().collect()))
@@ -273,8 +263,6 @@ impl FencingTracker {
         context: &FencingContext<'_>,
         leases: &[PendingLeaseExpiryWait],
     ) -> Vec<LogCommand> {
-        let supports_reopening = !leases.is_empty()
-            && context.log.with(|replica| replica.state.level).has(GatedClusterFeature::LeaseAcknowledgement);
         let mut commands = Vec::new();
         for due in leases {
             let (run, step, index) = (&due.run, &due.step, due.index);
@@ -284,7 +272,6 @@ impl FencingTracker {
                 let Some(reopen_reason) = self.reopen_reason(context, due, host) else { continue };
                 blockers.push(format!("{host}: {}", reopen_reason.as_str()));
                 if reopen_reason == LeaseWaitRestartReason::Running
-                    && supports_reopening
                     && should_propose(&mut self.reopen_proposed, key(host))
                 {
                     commands.push(LogCommand::ReopenLease {

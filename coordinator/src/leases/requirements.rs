@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_engine::{command::HostsWithUnchangedLeaseRequirements, level::GatedClusterFeature, state::ReplicatedState};
+use baton_engine::{command::HostsWithUnchangedLeaseRequirements, state::ReplicatedState};
 use baton_model::{
     assignment::{HostRole, RoleAssignment, StopAction},
     group::Group,
@@ -18,9 +18,9 @@ use baton_planner::{GroupPlanningState, assign::assignments};
 use crate::state::definitions;
 
 /// Returns the hosts whose lease requirements do not become stricter with the new group file. Returns `None` if the
-/// group has no stored file yet, or if the cluster's Raft log format is too old to store the result.
+/// group has no stored file yet.
 pub fn unchanged_requirements(state: &ReplicatedState, new: &Group) -> Option<HostsWithUnchangedLeaseRequirements> {
-    let known = state.groups.get(&new.name).filter(|_| state.level.has(GatedClusterFeature::LeaseAcknowledgement))?;
+    let known = state.groups.get(&new.name)?;
     let old = definitions::group_of(known);
     // If the old file no longer parses, its requirements are unknown.
     let hosts = old

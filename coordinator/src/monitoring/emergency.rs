@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, time::Duration};
 use baton_engine::{
     assign,
     command::LogCommand,
-    level::GatedClusterFeature,
     state::{Group, ReplicatedState},
 };
 use baton_log::RaftLog;
@@ -70,13 +69,11 @@ impl LeaderTask for EmergencyRecorder {
 
     async fn tick(&mut self, _: LeaderTaskActivation, gone_since: &mut Self::TermState) -> Duration {
         let changed: BTreeMap<GroupName, Group> = self.log.with(|replica| {
-            let is_supported = replica.state.level.has(GatedClusterFeature::EmergencyControl);
             let changed = replica.state.groups.iter().filter(|(name, group)| {
-                is_supported
-                    && (!self.changed_hosts(&replica.state, name).is_empty()
-                        || self.is_primary_unreachable(group)
-                        || group.automatic.paused.is_some()
-                        || group.is_primary_lost())
+                !self.changed_hosts(&replica.state, name).is_empty()
+                    || self.is_primary_unreachable(group)
+                    || group.automatic.paused.is_some()
+                    || group.is_primary_lost()
             });
             changed.map(|(name, group)| (name.clone(), group.clone())).collect()
         });

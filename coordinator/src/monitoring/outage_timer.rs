@@ -14,7 +14,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use baton_engine::{
     command::LogCommand,
-    level::GatedClusterFeature,
     progress::measures_downtime,
     state::{ReplicatedState, Run, run::StepStatus},
 };
@@ -143,11 +142,7 @@ impl OutageTimer {
                 let within = tracked.component.as_ref().map(|serving| serving.max_probe_gap);
                 within.map_or_else(Vec::new, |within| tracked.healthy.unrecorded_outages(state, name, within))
             };
-            if !state.level.has(GatedClusterFeature::OutageMeasurement) {
-                Vec::new()
-            } else {
-                tracked.iter().flat_map(updates).collect()
-            }
+            tracked.iter().flat_map(updates).collect()
         })
     }
 }

@@ -17,7 +17,6 @@ use std::{
 
 use baton_engine::{
     command::LogCommand,
-    level::GatedClusterFeature,
     state::{self, MemberUnavailability},
 };
 use baton_log::RaftLog;
@@ -308,7 +307,6 @@ impl HostStatusSampler {
         mut response: TimestampedHostSample,
     ) -> TimestampedHostSample {
         if let Some(status_query) = &query.replication
-            && self.log.with(|replica| replica.state.level).has(GatedClusterFeature::ReplicationProgress)
             && let Some((_, times)) = self.primary_and_times(group)
         {
             let (queries, samples) = (self.group_queries(group), self.samples(group));
@@ -436,13 +434,10 @@ impl HostStatusSampler {
 
     /// Returns the group and the time of its last change, for detecting that the primary was changed outside Baton.
     ///
-    /// Returns `None` while a run is active, because the run records its own role changes. Also returns `None` if the
-    /// cluster's Raft log format is too old (below feature level 4), because the recorded primary could not be
-    /// corrected anyway.
+    /// Returns `None` while a run is active, because the run records its own role changes.
     fn idle_group(&self, name: &GroupName) -> Option<(state::Group, Moment)> {
         self.log.with(|replica| {
-            let can_adopt = replica.state.level.has(GatedClusterFeature::Adopt);
-            let group = replica.state.groups.get(name).filter(|group| can_adopt && group.active_run().is_none())?;
+            let group = replica.state.groups.get(name).filter(|group| group.active_run().is_none())?;
             Some((group.clone(), replica.state.last_change(name)))
         })
     }

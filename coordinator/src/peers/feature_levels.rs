@@ -28,8 +28,17 @@ impl MemberFeatureLevels {
 
     /// The highest feature level that all members support. `None` if a member did not respond, because it may run an
     /// older version.
-    pub fn common(&self) -> Option<FeatureLevel> {
+    fn common(&self) -> Option<FeatureLevel> {
         self.0.values().copied().min().flatten()
+    }
+
+    /// The level to which the cluster may be raised. A majority of the `voters` suffices for
+    /// [`FeatureLevel::OLDEST_LIVE`], because a dead coordinator would otherwise keep the others from serving.
+    pub fn attainable(&self, voters: &[&str]) -> Option<FeatureLevel> {
+        let floor = FeatureLevel::OLDEST_LIVE;
+        let upgraded = voters.iter().filter(|name| self.0.get(**name).is_some_and(|level| *level >= Some(floor)));
+        let has_majority = upgraded.count() > voters.len() / 2;
+        self.common().filter(|common| *common >= floor).or(has_majority.then_some(floor))
     }
 
     /// Returns why the named coordinator blocks a cluster upgrade to `level`: it runs an older version, or it did not
@@ -70,6 +79,22 @@ mod tests {
         // A coordinator that is not a member is ignored.
         assert_eq!(levels(&[("c1", 2), ("c2", 2), ("c3", 2), ("c4", 1)]).common(), Some(FeatureLevel(2)));
         assert_eq!(MemberFeatureLevels::default().common(), None);
+    }
+
+    #[test]
+    fn majority_raises_cluster_only_to_oldest_live_level() {
+        let (floor, newest) = (FeatureLevel::OLDEST_LIVE, FeatureLevel::SUPPORTED);
+        let (old, new) = (floor.0 - 1, newest.0);
+        for (reported, expected) in [
+            (&[("c1", new), ("c2", new), ("c3", new)][..], Some(newest)),
+            (&[("c1", new), ("c2", new)], Some(floor)),
+            (&[("c1", new), ("c2", floor.0), ("c3", old)], Some(floor)),
+            (&[("c1", new), ("c2", old), ("c3", old)], None),
+            (&[("c1", new), ("c2", old)], None),
+        ] {
+            assert_eq!(levels(reported).attainable(&["c1", "c2", "c3"]), expected, "{reported:?}");
+        }
+        assert_eq!(levels(&[("c1", new), ("c2", old), ("c3", new)]).attainable(&["c1", "c2"]), None, "c3 has no vote");
     }
 
     #[test]

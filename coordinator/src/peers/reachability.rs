@@ -289,8 +289,7 @@ impl ReachabilityPoller {
         }
         let parsed = replies.into_iter().map(|(peer, reply)| {
             let (hosts, observations) = (parse_hosts(&reply), parse_observations(&reply));
-            // A coordinator that runs Baton's first release does not report its feature level (Raft log format
-            // version). Assume the lowest level.
+            // Baton's first release reports no feature level.
             let level = FeatureLevel(reply.level).max(FeatureLevel::FIRST);
             let expiry = certificate_expiry(reply.certificate_ends_unix_s);
             (peer, hosts, Moment(reply.now_unix_ms), observations, reply.settled, level, expiry)

@@ -145,8 +145,7 @@ pub fn check_groups_per_host(new: &[(Group, GroupDefinition)], state: &Replicate
     })
 }
 
-/// Whether the automatic failover policy sets `two_primaries`. Older coordinators (below feature level 3) cannot parse
-/// that key.
+/// Whether the automatic failover policy sets `two_primaries`.
 pub fn accepts_two_primaries(group: &Group) -> bool {
     matches!(&group.automatic, Some(AutomaticFailoverSetting::Policy(policy)) if policy.two_primaries.is_some())
 }

@@ -20,7 +20,6 @@ use std::{
 
 use baton_engine::{
     command::LogCommand,
-    level::GatedClusterFeature,
     progress,
     state::{self, RepairHistory, RepairTarget},
 };
@@ -179,12 +178,12 @@ impl RepairMonitor {
             &mut memory.unreachable,
             definition.all_hosts().filter(|host| survey.unreachable(host).is_some()).cloned(),
         );
-        let (is_busy, gives_way, open_repair, level) = self.log.with(|replica| {
+        let (is_busy, gives_way, open_repair) = self.log.with(|replica| {
             let state = &replica.state;
-            (state.suspends_automation(name), state.gives_way_in_outage(name), state.open_repair(name), state.level)
+            (state.suspends_automation(name), state.gives_way_in_outage(name), state.open_repair(name))
         });
-        let catch_up = catch_up::find(&group, |host| silence::is_responsive(&group, &self.sessions, host))
-            .filter(|_| level.has(GatedClusterFeature::OwedSteps) && !gives_way);
+        let catch_up =
+            catch_up::find(&group, |host| silence::is_responsive(&group, &self.sessions, host)).filter(|_| !gives_way);
         let rule_of =
             |repair: &RepairTarget| policy.repairs.get(&repair.name).or(catch_up.as_ref().map(|(_, rule)| rule));
         // While clients can commit, leave such a run to the operator, who may want to retry or finish it.
@@ -229,8 +228,7 @@ impl RepairMonitor {
         };
         let is_backoff_over = |history: &RepairHistory, rule: &RepairDefinition| {
             history.delayed_until(rule.rate_limit, now).is_none()
-                || level.has(GatedClusterFeature::ShortBackoffInOutage)
-                    && history.delayed_in_outage_until(rule.rate_limit, now).is_none()
+                || history.delayed_in_outage_until(rule.rate_limit, now).is_none()
                     && self.has_write_outage(name, &group)
         };
         let due = memory.holding.iter().filter(|(repair, since)| {
@@ -247,7 +245,10 @@ impl RepairMonitor {
         let cause = match policy.repairs.contains_key(&repair.name) {
             true => {
                 let observations = self.observe(&group, &definition, policy, survey);
-                cause::describe(&rule.when, &observations.scope(&repair.member, level))
+                cause::describe(
+                    &rule.when,
+                    &observations.scope(&repair.member, self.log.with(|replica| replica.state.level)),
+                )
             }
             false => rule.when.clone(),
         };

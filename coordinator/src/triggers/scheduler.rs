@@ -16,7 +16,6 @@ use std::{
 
 use baton_engine::{
     command::{LogCommand, ProposalResult},
-    level::GatedClusterFeature,
     state::{self, DrillFailback, ReplicatedState, ScheduledRun},
 };
 use baton_log::RaftLog;
@@ -300,9 +299,7 @@ impl RunScheduler {
             let is_free =
                 |group: &state::Group| group.booking.as_ref().is_none_or(replaceable) && group.active_run().is_none();
             let groups = replica.state.groups.iter().filter(|(_, group)| is_free(group) && group.unsettled.is_none());
-            if !replica.state.level.has(GatedClusterFeature::ScheduledRuns) {
-                return Vec::new();
-            }
+
             groups.map(|(name, group)| (name.clone(), group.clone())).collect()
         });
         // Parse group files outside the Raft log lock.

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use baton_engine::{
     assign, due,
-    level::GatedClusterFeature,
     state::{self, ReplicatedState, Run, RunPhase, run::StepStatus},
 };
 use baton_model::{
@@ -33,9 +32,7 @@ pub struct PendingRoleTransfer {
     /// The log index at which the wait began. Agent reports for an older index are ignored.
     index: u64,
     deadline: Moment,
-    /// The safety checks that an operator can still override, so that the transfer stops waiting for unreachable hosts.
-    /// `None` if this cluster accepts overrides only at the start of a run.
-    guards: Option<Vec<String>>,
+
     /// The `baton` commands that override the safety checks for unreachable hosts.
     commands: Vec<AvailableRunCommandView>,
     holders: Vec<HostAwaitingFencing>,
@@ -80,19 +77,15 @@ pub fn pending_transfer(state: &ReplicatedState, run: &Run) -> Option<PendingRol
             stop_failure: last_stop_failure(group, host, since),
         });
     let holders = holders.collect();
-    let guards = state.level.has(GatedClusterFeature::LeaseOverridePerHost).then(|| match run.overridden("lease") {
-        None => vec!["lease".to_owned()],
-        Some(_) => Vec::new(),
-    });
+
     let description = "only if you are sure that the unreachable hosts have stopped serving";
-    let commands =
-        guards.iter().flatten().map(|guard| run_commands::override_command(run, guard, description)).collect();
+    let is_overridable = run.overridden("lease").is_none();
+    let commands = Vec::from_iter(is_overridable.then(|| run_commands::override_command(run, "lease", description)));
     Some(PendingRoleTransfer {
         group: run.id.group.clone(),
         step,
         index,
         deadline: since.plus(max_wait),
-        guards,
         commands,
         holders,
     })
@@ -150,16 +143,10 @@ impl PendingRoleTransfer {
         if let Some(step) = view.steps.iter_mut().find(|step| step.id == self.step) {
             (step.holders, step.waits) = (holders, waits);
             step.gives_up = Some(self.deadline);
-            step.guards = self.guards.clone().map(|guards| if commands.is_empty() { Vec::new() } else { guards });
+            step.guards = Some(Vec::from_iter((!commands.is_empty()).then(|| "lease".to_owned())));
         }
         let Some(last) = view.words.iter().position(|offered| offered.verb == "abort") else { return };
-        if self.guards.is_none() {
-            let RunView { summary, words: commands, .. } = view;
-            let rerun = format!("baton run {} {} --override lease=REASON", summary.group, summary.runbook);
-            commands[last]
-                .says
-                .push_str(&format!("; then run \"{rerun}\" if you are sure that the old primary has stopped serving"));
-        }
+
         for offered in commands.iter().rev() {
             view.words.insert(last, offered.clone());
         }
@@ -251,7 +238,6 @@ mod tests {
             step: StepId("3".to_owned()),
             index: 40,
             deadline: Moment(9),
-            guards: None,
             commands: Vec::new(),
             holders: vec![holder],
         }
@@ -386,11 +372,6 @@ mod tests {
             group.holding.clear();
         }
         assert_eq!(shown(&dropped).steps[0].waits[0].until, Some(Moment(9_000)));
-        // An older cluster (feature level 2) accepts an override of the lease check only when a run starts.
-        world.state.level = baton_engine::level::FeatureLevel(2);
-        let view = shown(&world);
-        let [abort] = &view.words[..] else { panic!("only abort should be offered: {view:?}") };
-        assert!(abort.says.contains("\"baton run shop failover --override lease=REASON\""), "{abort:?}");
     }
 
     #[test]

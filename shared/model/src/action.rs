@@ -34,8 +34,6 @@
 //! - **Policy**: what the host's [policy](../../how-to/agent-policy.md) must allow. The agent checks the policy before
 //!   anything else. Every secret that a step uses must also be listed under `secrets`.
 //! - **Registers**: the fields that later steps can read if the step sets `register`.
-//! - **Feature level**: the [feature level](../compatibility.md) that the coordinators must have reached before a group
-//!   can use the action.
 //!
 //! A parameter of the type *secret string* accepts `${secret('NAME')}`, which the agent resolves on its own host. A
 //! duration is written like `500ms`, `30s` or `1h30m`. [Supported systems](../systems.md) lists the oldest database

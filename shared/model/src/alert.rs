@@ -210,6 +210,7 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(automatic_failover_alerts(group));
     found.extend(host::unreachable_hosts(group));
     found.extend(host::duplicate_agents(group));
+    found.extend(host::outdated_agents(group));
     found.extend(host::wrong_power_devices(group));
     found.extend(certificate::expiring_on_hosts(group));
     found.extend(certificate::unusable_on_hosts(group));
@@ -339,10 +340,9 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             .with_command(rearm)
     });
     // Alert about a blocked automatic failover only while the failover is still needed. That is the case if the primary
-    // has not changed and a component that triggers failover is still unhealthy. Older coordinators do not report which
-    // components trigger failover, so assume that all do.
+    // has not changed and a component that triggers failover is still unhealthy.
     let is_relevant = |view: &&ComponentView| {
-        let is_watched = automatic.watches.is_empty() || automatic.watches.contains(&view.component);
+        let is_watched = automatic.watches.contains(&view.component);
         // Consider the components on the primary's hosts, and those on shared hosts, which belong to no member.
         is_watched && view.member.as_ref().is_none_or(|member| *member == group.primary)
     };

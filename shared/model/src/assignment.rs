@@ -142,14 +142,8 @@ pub struct AssignedComponent {
     pub stop: Option<StopAction>,
 }
 
-/// Serializes a component probe so that all agent versions can parse it.
-///
-/// A command probe's `stopped` expression is written as a sibling field of the probe instead of inside it, because
-/// older agents reject unknown keys inside a probe. Older agents ignore the sibling field and use only the command's
-/// exit code.
-///
-/// A kind of probe that released agents do not know would make them reject all of their assignments, and lose their
-/// leases. They get an error in its place, and so report the component's state as unknown.
+/// The form of a component's probe in messages and in the agent's journal. A command probe's `stopped` is a sibling of the
+/// probe. In journals of earlier releases, some kinds of probe are siblings too.
 mod asked {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -172,18 +166,7 @@ mod asked {
             Ok(ComponentProbe::Command(command)) => command.stopped.take(),
             _ => None,
         };
-        let is_route = matches!(probe, Ok(ComponentProbe::DnsRecord(_) | ComponentProbe::Pgbouncer(_)));
-        let is_newer = matches!(probe, Ok(ComponentProbe::All(_) | ComponentProbe::Any(_) | ComponentProbe::Mysql(_)));
-        let mut hide = |message: &str| {
-            let too_old = Fault::new(btn::ORDER_NOT_UNDERSTOOD, message, "Upgrade baton-agent on this host.");
-            std::mem::replace(&mut probe, Err(too_old)).ok()
-        };
-        let (route_probe, newer_probe) = match (is_route, is_newer) {
-            (true, _) => (hide("this agent is too old for the probe, and for the steps that restore the route."), None),
-            (_, true) => (None, hide("this agent is too old for the probe.")),
-            _ => (None, None),
-        };
-        SerializedProbe { probe, stopped, route_probe, newer_probe }.serialize(serializer)
+        SerializedProbe { probe, stopped, route_probe: None, newer_probe: None }.serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Result<ComponentProbe, Fault>, D::Error> {

@@ -136,27 +136,17 @@ impl NotificationChannel {
         self.mail.is_some() || (self.webhook.is_some() && self.body.is_none() && self.form.supports_batching())
     }
 
-    /// Whether the channel uses a setting that a coordinator below feature level 7 cannot handle.
-    pub fn requires_level_7(&self) -> bool {
-        let has_secret = |template: &StringTemplate| template.secrets().next().is_some();
-        !self.headers.is_empty()
-            || self.uses_chat_text()
-            || self.body.iter().any(|body| any_template(body, &has_secret))
-    }
-
     fn uses_chat_text(&self) -> bool {
-        let uses_field =
-            |template: &StringTemplate| template.expressions().any(|used| used.source().contains(CHAT_TEXT_FIELD));
-        self.body.iter().any(|body| any_template(body, &uses_field))
+        self.body.iter().any(reads_chat_text)
     }
 }
 
-/// Whether any string in a custom `body` satisfies `predicate`.
-fn any_template(body: &Value, predicate: &dyn Fn(&StringTemplate) -> bool) -> bool {
+fn reads_chat_text(body: &Value) -> bool {
     match body {
-        Value::String(text) => StringTemplate::parse(text).is_ok_and(|template| predicate(&template)),
-        Value::Array(items) => items.iter().any(|item| any_template(item, predicate)),
-        Value::Object(fields) => fields.values().any(|field| any_template(field, predicate)),
+        Value::String(text) => StringTemplate::parse(text)
+            .is_ok_and(|template| template.expressions().any(|used| used.source().contains(CHAT_TEXT_FIELD))),
+        Value::Array(items) => items.iter().any(reads_chat_text),
+        Value::Object(fields) => fields.values().any(reads_chat_text),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }

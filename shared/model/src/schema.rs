@@ -218,9 +218,7 @@ fn published_action(entry: &action::ActionCatalogueEntry, definitions: &mut Map<
             *connection = allow_connection_name(connection);
         }
     }
-    if let Some(Value::String(text)) = own.get_mut("description").filter(|_| entry.spec.level > 1) {
-        text.push_str(&format!("\n\nFeature level: {}.", entry.spec.level));
-    }
+
     own
 }
 

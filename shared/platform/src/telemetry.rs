@@ -18,25 +18,6 @@ use queue::QUEUE;
 /// The environment variable with the filter, for instance `info,baton_agent=debug`.
 pub const FILTER_VARIABLE: &str = "BATON_LOG";
 
-/// Old and new names of renamed modules, so that existing log filters keep working.
-const RENAMED: [(&str, &str); 15] = [
-    ("baton_agent::action", "baton_agent_actions::action"),
-    ("baton_agent::guard::account", "baton_agent::guard::recorder"),
-    ("baton_agent::guard::post", "baton_agent::shared_state"),
-    ("baton_agent::guard::sentry", "baton_agent::guard::component"),
-    ("baton_agent::host", "baton_agent_actions::host"),
-    ("baton_agent::output", "baton_agent_actions::output"),
-    ("baton_agent::policy", "baton_agent_actions::policy"),
-    ("baton_agent::probe", "baton_agent_actions::probe"),
-    ("baton_agent::secrets", "baton_agent_actions::secrets"),
-    ("baton_coordinator::leader::holders", "baton_coordinator::leader::old_primary"),
-    ("baton_coordinator::leader::lessor", "baton_coordinator::leader::lease_renewal"),
-    ("baton_coordinator::leader::questions", "baton_coordinator::leader::peer_checks"),
-    ("baton_coordinator::leader::successor", "baton_coordinator::leader::handover"),
-    ("baton_coordinator::leader::watchman", "baton_coordinator::leader::automatic_failover"),
-    ("baton_coordinator::look", "baton_coordinator::dry_run"),
-];
-
 /// The log output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -120,45 +101,8 @@ pub fn reopen() {
 
 /// Parses the filter strictly, so that a typo is reported at startup rather than when the logs are needed.
 fn parse_filter(text: &str) -> Result<EnvFilter, LoggingInitError> {
-    EnvFilter::try_new(add_moved_modules(&update_module_names(text)))
+    EnvFilter::try_new(text)
         .map_err(|error| LoggingInitError::Filter { text: text.to_owned(), reason: error.to_string() })
-}
-
-/// A table of modules that were moved or renamed after the release built from commit 8625b53a. Only modules that emit
-/// logs are listed. Each line holds the old name and the current name.
-const MOVED_MODULES: &str = include_str!("telemetry/moved_modules.txt");
-
-/// Extends a log filter so that directives for a module's old name also apply to its current name.
-fn add_moved_modules(filter: &str) -> String {
-    let split = |directive: &str| directive.find(['=', '[']).unwrap_or(directive.len());
-    let mut directives: Vec<_> =
-        filter.split(',').map(str::trim).map(|directive| directive.split_at(split(directive))).collect();
-    // Sort the log filter directives from general to specific, because the last directive for a module takes
-    // precedence.
-    directives.sort_by_key(|(target, _)| target.len());
-    let mut expanded = filter.to_owned();
-    for (target, rest) in directives.into_iter().filter(|(target, _)| !target.is_empty()) {
-        let moved = MOVED_MODULES.lines().filter_map(|line| line.split_once(' '));
-        for (_, current) in
-            moved.filter(|(released, current)| released.starts_with(target) && !current.starts_with(target))
-        {
-            expanded.push_str(&format!(",{current}{rest}"));
-        }
-    }
-    expanded
-}
-
-/// Replaces old module names in a filter with their current names.
-fn update_module_names(filter: &str) -> String {
-    let is_identifier_char = |letter: char| letter.is_alphanumeric() || letter == '_';
-    let present = |word: &str| {
-        let renamed = RENAMED.iter().find_map(|(before, now)| {
-            let rest = word.strip_prefix(*before)?;
-            (!rest.starts_with(is_identifier_char)).then(|| format!("{now}{rest}"))
-        });
-        renamed.unwrap_or_else(|| word.to_owned())
-    };
-    filter.split_inclusive([',', '=', '[', ' ']).map(present).collect()
 }
 
 fn open(target: &LogTarget) -> Result<(File, bool), LoggingInitError> {
@@ -175,29 +119,4 @@ fn cannot_open(target: &LogTarget, source: io::Error) -> LoggingInitError {
         LogTarget::File(path) => path.clone(),
     };
     LoggingInitError::File { path, source }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn log_filter_for_old_module_path_also_applies_to_new_path() {
-        let expanded = add_moved_modules("baton_coordinator::leader::dispatcher=warn,baton_coordinator::leader=debug");
-        assert!(expanded.contains(",baton_coordinator::triggers::scheduler=debug,"), "{expanded}");
-        let mut dispatcher = expanded
-            .split(',')
-            .filter_map(|directive| directive.strip_prefix("baton_coordinator::dispatch::dispatcher="));
-        assert_eq!(dispatcher.next_back(), Some("warn"), "{expanded}");
-        assert_eq!(add_moved_modules("info,baton_agent=debug"), "info,baton_agent=debug");
-    }
-
-    #[test]
-    fn log_filter_maps_old_module_names_to_new() {
-        let before = "info,baton_agent::action=debug, baton_agent::host::services[task]=trace,baton_agent::hosts=off,baton_agent=warn";
-        let now = "info,baton_agent_actions::action=debug, baton_agent_actions::host::services[task]=trace,baton_agent::hosts=off,baton_agent=warn";
-        assert_eq!(update_module_names(before), now);
-        assert_eq!(update_module_names(now), now);
-        assert!(parse_filter("info,baton_agent::action=debug").is_ok());
-    }
 }

@@ -122,15 +122,6 @@ mod tests {
         ("persistent-chat@1/start", "its changes are the steps of failover that follow the role transfer"),
         ("persistent-chat@1/switchover", "its actions are those of failover and failback"),
         ("pgbouncer@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
-        ("postgresql@1/adjust-synchronous", SELF_HEALING),
-        ("postgresql@1/copy-slots", SELF_HEALING),
-        ("postgresql@1/detach", NO_TASK),
-        ("postgresql@1/healing-failover", SELF_HEALING),
-        ("postgresql@1/healing-force", SELF_HEALING),
-        ("postgresql@1/healing-start", SELF_HEALING),
-        ("postgresql@1/healing-synchronous", SELF_HEALING),
-        ("postgresql@1/rearm", NO_TASK),
-        ("postgresql@1/slots", SELF_HEALING),
         ("postgresql@3/confirm-consumers", "one action that changes no host"),
         ("postgresql@3/detach", NO_TASK),
         ("postgresql@3/drain", "its steps are the block with which patch and restart take a member out"),
@@ -144,12 +135,10 @@ mod tests {
         ("virtual-ip@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
     ];
     const NO_TASK: &str = "a repair that sends no task to a host, so no kill has a step to interrupt";
-    const SELF_HEALING: &str = "a runbook of self_healing, whose actions are killed in the cells of the newest version";
 
     fn versioned(product: &str) -> String {
         match product {
             "postgresql" => format!("{product}@{PRODUCT_VERSION}"),
-            _ if product.contains('@') => product.to_owned(),
             _ => format!("{product}@1"),
         }
     }
@@ -158,7 +147,7 @@ mod tests {
     fn crash_matrix_covers_every_shipped_runbook() {
         // This variant of failover has no file of its own.
         let mut shipped = BTreeSet::from([format!("postgresql@{PRODUCT_VERSION}/force")]);
-        // Version 3 has the same runbook files.
+        // Version 2 has the same runbook files.
         for (product, directory) in products::versions().into_iter().filter(|(id, _)| id != "postgresql@2") {
             for (file, path) in products::product_files(&directory).unwrap() {
                 if repository::read(path).lines().any(|line| line.starts_with("runbook:")) {

@@ -14,7 +14,6 @@ use async_trait::async_trait;
 use baton_lab::{
     cluster::{BatonBinaries, TestBatonCluster},
     horizon,
-    postgresql::PRODUCT_VERSION,
     processes::TestProcessRegistry,
     story::command,
 };
@@ -166,7 +165,7 @@ pub struct ShippedRunbook {
 ///
 /// A runbook that has the same cell as its predecessor reuses that environment. The sample allows no second attempt, so
 /// choose `During` and `Again` only for a runbook with a slow step.
-pub const RUNBOOKS: [ShippedRunbook; 48] = [
+pub const RUNBOOKS: [ShippedRunbook; 39] = [
     runbook(AVAYA_POM, "start", (Agent, After)).after("stop"),
     ShippedRunbook { no_database: Some("no step uses a database"), ..runbook(AVAYA_POM, "stop", (Agent, After)) },
     runbook(AVAYA_POM, "switchover", (Leader, During)).after("start").with_passive_cells(),
@@ -200,15 +199,6 @@ pub const RUNBOOKS: [ShippedRunbook; 48] = [
     runbook(POSTGRESQL, "rotate-password", (Database, Before)).after("restart"),
     runbook(POSTGRESQL, "copy-slots", (Agent, After)),
     runbook(POSTGRESQL, "slots", (Agent, After)).after("copy-slots"),
-    runbook(POSTGRESQL_1, "synchronous", (Agent, After)),
-    runbook(POSTGRESQL_1, "switchover", (Agent, After)).after("synchronous").with_passive_cells(),
-    runbook(POSTGRESQL_1, "switch-site", (Agent, After)).after("switchover"),
-    runbook(POSTGRESQL_1, "patch", (Agent, After)).after("switch-site"),
-    runbook(POSTGRESQL_1, "start", (Agent, After)).after("patch"),
-    runbook(POSTGRESQL_1, "failover", (Agent, After)).after("start"),
-    runbook(POSTGRESQL_1, "force", (Agent, After)).after("failover"),
-    runbook(POSTGRESQL_1, "rejoin", (Agent, After)).after("force"),
-    runbook(POSTGRESQL_1, "return", (Leader, After)),
     runbook(DATA_MOVER, "configure", (Agent, After)),
     runbook(DATA_MOVER, "failover", (Agent, After)).after("configure"),
     runbook(DATA_MOVER, "switchback", (Agent, After)).after("failover"),
@@ -217,15 +207,13 @@ pub const RUNBOOKS: [ShippedRunbook; 48] = [
     runbook(DATA_MOVER, "switchover", (CommandLine, After)).with_passive_cells(),
 ];
 
-// The product names, which are also the directory names in `deploy/products`. A name without a version stands for the
-// newest one.
+// The product names, which are also the directory names in `deploy/products`.
 const AVAYA_POM: &str = "avaya-pom";
 const GENESYS_FRAMEWORK: &str = "genesys-framework";
 const HORIZON_DAAS: &str = "horizon-daas";
 const MARIADB: &str = "mariadb";
 const PERSISTENT_CHAT: &str = "persistent-chat";
 const POSTGRESQL: &str = "postgresql";
-const POSTGRESQL_1: &str = "postgresql@1";
 const DATA_MOVER: &str = "teradata-data-mover";
 
 const fn runbook(product: &'static str, name: &'static str, sample: (ProcessToCrash, CrashTiming)) -> ShippedRunbook {
@@ -295,8 +283,7 @@ impl ShippedRunbook {
             HORIZON_DAAS => horizon_daas::build(self.name, directory, programs).await,
             PERSISTENT_CHAT => persistent_chat::build(self.name, directory, programs).await,
             MARIADB => mariadb::build(self.name, directory, programs).await,
-            POSTGRESQL => postgresql::build(PRODUCT_VERSION, self.name, directory, programs).await,
-            POSTGRESQL_1 => postgresql::build(1, self.name, directory, programs).await,
+            POSTGRESQL => postgresql::build(self.name, directory, programs).await,
             DATA_MOVER => data_mover::build(self.name, directory, programs).await,
             other => unreachable!("unknown product {other}"),
         };

@@ -6,7 +6,7 @@ use baton_agent_engine::{
     host_state::{ComponentSupervisorAction, HostState},
     ledger::{AcceptedLeader, StoredRoleAssignments},
 };
-use baton_engine::{assign, level::FeatureLevel, state::Group};
+use baton_engine::{assign, state::Group};
 use baton_model::{
     assignment::{ComponentHealth, RoleAssignment},
     fence::LeaderTerm,
@@ -35,7 +35,7 @@ pub fn assignments(group: &Group, host: &HostName) -> Arc<StoredRoleAssignments>
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
-        supervision: assign::supervision(group, FeatureLevel::SUPPORTED, host, Some(&member(0))),
+        supervision: assign::supervision(group, host, Some(&member(0))),
     };
     Arc::new(StoredRoleAssignments { generation: 1, index, list: vec![assignment] })
 }

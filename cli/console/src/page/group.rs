@@ -27,7 +27,6 @@ pub fn render(
     halted: Option<&RunView>,
     context: &PageRenderContext,
 ) -> PageBody {
-    // Compute the alerts here, because older coordinators do not send them.
     let summary = GroupSummary::of(view);
     let incident = incident::of(&summary);
     let alerts = if incident.is_some() { summary.other_alerts.clone() } else { alert::group_alerts(view) };

@@ -133,10 +133,6 @@ fn render_options(
     let mut request = params.request.clone();
     if let Some(PlanView { plan, .. }) = view {
         request.to = plan.new.as_ref().map_or(request.to, ToString::to_string);
-        // With older coordinators, only the plan names the optional inputs.
-        for name in plan.inputs.keys() {
-            request.inputs.entry(name.clone()).or_default();
-        }
     }
     let form = RunbookForm { group, runbook, request: &request, prefix: "" };
     let is_ambiguous = blockers.iter().any(|fault| fault.code == btn::AMBIGUOUS_TARGET);

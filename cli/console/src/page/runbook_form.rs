@@ -55,7 +55,7 @@ impl RunbookForm<'_> {
 
     pub fn render_inputs(&self, only_required: bool) -> Html {
         let RunbookView { inputs, asks, .. } = self.runbook;
-        // Older coordinators report only the names of required inputs.
+        // A request may name an input that the runbook does not declare.
         let untyped = RunbookInput {
             kind: RunbookInputType::String,
             required: false,

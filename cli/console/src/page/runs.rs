@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    author::ChangeActor,
     time::{Moment, TimeSpan},
     view::{RunSummary, RunTriggerKind},
 };
@@ -75,12 +74,8 @@ pub fn render(runs: &[RunSummary], query: &PageQuery, now: Moment, context: &Pag
     PageBody::new(Tab::Runs, "Runs", now, parts).with_form(true)
 }
 
-/// Older coordinators report only the author.
 fn trigger(run: &RunSummary) -> RunTriggerKind {
-    run.trigger.unwrap_or(match run.started.who {
-        ChangeActor::Operator(_) => RunTriggerKind::Operator,
-        ChangeActor::Agent(_) | ChangeActor::Coordinator(_) => RunTriggerKind::Other,
-    })
+    run.trigger.unwrap_or(RunTriggerKind::Other)
 }
 
 /// Returns the value in a query, the label and the icon.

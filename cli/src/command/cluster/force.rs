@@ -23,7 +23,7 @@ pub struct ForceQuorumArgs {
     reason: String,
     /// Proceed even if up to this many agents are disconnected or too old to report their connections. First check by
     /// hand that they reach no other coordinator
-    #[arg(long = "unreachable-agents", alias = "unheard", value_name = "HOSTS")]
+    #[arg(long = "unreachable-agents", value_name = "HOSTS")]
     unheard: Option<u32>,
     /// The cluster's name, instead of typing it to confirm
     #[arg(long, value_name = "NAME")]

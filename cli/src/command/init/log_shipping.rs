@@ -60,7 +60,6 @@ impl ReplicatedServer for LogShippingServer {
             match (source, target) {
                 (Some(source), None) => sources.push((host, &server.instance, source)),
                 (None, Some(target)) => targets.push((host, target)),
-                // Coordinators of earlier releases also list a configuration that is left over.
                 _ => {
                     let state = if source.is_some() { "both a primary and" } else { "neither a primary nor" };
                     findings.problems.push(format!("{database} on {host} is {state} a secondary of log shipping."));

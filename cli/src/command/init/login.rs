@@ -291,16 +291,8 @@ impl ServerInspector<'_> {
     }
 
     async fn run(&mut self, query: &DiscoveryQuery) -> DiscoveryQueryResult {
-        match self.client.get::<DiscoveryQueryResult>("discovery", &format!("{} {}", self.host, json!(query))).await {
-            Ok(result) => result,
-            // Older coordinators accept only the host's name.
-            Err(failure) if failure.fault.code == btn::INVALID_NAME => Err(Fault::new(
-                btn::UNKNOWN_REQUEST,
-                "the coordinators' version cannot log in to a server for discovery.",
-                "Upgrade the coordinators.",
-            )),
-            Err(failure) => Err(failure.fault),
-        }
+        let name = format!("{} {}", self.host, json!(query));
+        self.client.get::<DiscoveryQueryResult>("discovery", &name).await.map_err(|failure| failure.fault)?
     }
 }
 

@@ -10,10 +10,8 @@ use baton_macros::async_trait;
 use baton_model::{
     ids::{GroupName, HostName, RunId, SiteMoveId},
     outcome::Fault,
-    time::Moment,
     view::{GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView},
 };
-use baton_platform::clock::{Clock as _, SystemClock};
 use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest, StartRequest};
 
 use crate::{
@@ -55,20 +53,14 @@ impl CoordinatorConsoleBackend {
     }
 }
 
-/// Returns the coordinator's reported time, or the local time if an older coordinator did not send one.
-fn reported_or_local_time(now: Moment) -> Moment {
-    if now == Moment::default() { Moment(SystemClock::new().now_unix_ms()) } else { now }
-}
-
 #[async_trait]
 impl ConsoleBackend for CoordinatorConsoleBackend {
     async fn status(&self) -> Result<SystemStatusView, Fault> {
         let mut client = self.client().with_max_timeout(READ_TIMEOUT);
         let result = client.last_known_status().await;
         let mut view = self.finish_request(client, result)?;
-        view.cluster.now = reported_or_local_time(view.cluster.now);
         warnings::add_to_groups(&mut view.groups);
-        // Compute the alerts here, because older coordinators do not send them.
+        // The added warnings are alerts too.
         Ok(view.with_alerts())
     }
 
@@ -77,7 +69,7 @@ impl ConsoleBackend for CoordinatorConsoleBackend {
         let result = client.last_known_group(group).await;
         let mut view = self.finish_request(client, result)?;
         warnings::add_to_groups(std::slice::from_mut(&mut view));
-        Ok(GroupView { now: reported_or_local_time(view.now), ..view })
+        Ok(view)
     }
 
     async fn runs(&self, group: Option<&GroupName>) -> Result<Vec<RunSummary>, Fault> {

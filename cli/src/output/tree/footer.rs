@@ -81,11 +81,6 @@ fn wait_lines(wait: &RunWaitText, now: Moment, style: &OutputStyle) -> Vec<Style
 
 /// Renders the commands that the run currently accepts, with their effects.
 fn command_lines(view: &RunView, style: &OutputStyle) -> Vec<StyledLine> {
-    // Older coordinators do not report the available commands.
-    if view.words.is_empty() {
-        let message = "See \"baton --help\" for the run commands: resume, retry, skip, abort, confirm, override.";
-        return paragraph(message, 0, TextColor::Dim, style);
-    }
     let line = |command: &str, description: &str| {
         let command = command.replace('…', style.ellipsis());
         StyledLine::new(2)

@@ -7,7 +7,7 @@ use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
     command::ProposalResult,
-    level::{FeatureLevel, GatedClusterFeature},
+    level::GatedClusterFeature,
     progress,
     state::{Gate, GateCondition, ReplicatedState, Run, RunPhase, TaskStatus},
 };
@@ -35,7 +35,7 @@ pub(super) fn abort(
                 progress::skip_undo(run, context.level)
             }
             RunPhase::Aborting => return Ok(ProposalResult::Already),
-            RunPhase::AbortHalted { .. } => abandon_undo(run, context.level)?,
+            RunPhase::AbortHalted { .. } => abandon_undo(run)?,
             _ => progress::fence_open_tasks(run, context.author.when, context.index),
         }
         run.gates.clear();
@@ -61,23 +61,17 @@ fn undo_gate(state: &ReplicatedState, run: &Run) -> Option<Gate> {
 
 /// Handles a second abort of the same run by abandoning the remaining undo steps. An operator must then perform them
 /// manually.
-fn abandon_undo(run: &mut Run, level: FeatureLevel) -> Result<(), Fault> {
+fn abandon_undo(run: &mut Run) -> Result<(), Fault> {
     let steps = run.current_steps();
     let is_running = steps.iter().filter_map(|step| run.steps.get(step)).any(|step| {
         step.tasks.iter().any(|task| matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. }))
     });
     if is_running {
-        let message =
-            text!(level, undo_running, "cannot abort {run} again: an undo step is still running.", run = run.id);
+        let message = format!("cannot abort {run} again: an undo step is still running.", run = run.id);
         return Err(Fault::new(
             btn::RUN_NOT_HALTED,
             message,
-            text!(
-                level,
-                undo_running_remedy,
-                "Wait for the step with \"baton watch {run}\", then abort again.",
-                run = run.id
-            ),
+            format!("Wait for the step with \"baton watch {run}\", then abort again.", run = run.id),
         ));
     }
     run.undo = Some(Vec::new());

@@ -34,10 +34,7 @@ pub(super) fn confirm(
             return Ok(ProposalResult::Done);
         }
         let evidence = truncate_text(evidence);
-        run.record_event(
-            context.author,
-            text!(context.level, failure_confirmed, "failure confirmed: {evidence}", evidence),
-        );
+        run.record_event(context.author, format!("failure confirmed: {evidence}"));
         if let Some(group) = state.groups.get_mut(&id.group) {
             group.automatic.fired = Some(context.author.when);
             group.automatic.limited =
@@ -72,7 +69,7 @@ pub(super) fn cancel(
                 progress::abandon(state, run, context.author, truncate_text(reason));
             }
             _ if progress::can_roll_back_for_lost_target(state, run) => {
-                progress::begin_rollback(run, truncate_text(reason), context.author, context.index, state.level);
+                progress::begin_rollback(run, truncate_text(reason), context.author, context.index);
                 progress::advance(state, run, context.author, context.index);
             }
             _ => return Ok(ProposalResult::Already),
@@ -82,8 +79,7 @@ pub(super) fn cancel(
 }
 
 fn finish_canceled(state: &mut ReplicatedState, context: &LogApplyContext<'_>, run: &mut Run, reason: &str) {
-    let note =
-        text!(context.level, run_cancelled, "cancelled before any step ran: {reason}", reason = truncate_text(reason));
+    let note = format!("cancelled before any step ran: {reason}", reason = truncate_text(reason));
     if let Some(group) = state.groups.get_mut(&run.id.group) {
         group.automatic.record_decision(context.author.when, format!("{} {note}", run.id));
     }

@@ -12,7 +12,6 @@ use baton_model::{
 
 use crate::{
     command::{LogCommand, ProposalResult},
-    level::FeatureLevel,
     state::{Group, MemberUnavailability, ReplicatedState, Run, run::GroupStateBeforeRun},
 };
 
@@ -28,10 +27,8 @@ pub(super) fn confirm(
     let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
     if !group.definition.members.contains(member) {
         let members: Vec<&str> = group.definition.members.iter().map(MemberName::as_str).collect();
-        let message = text!(level, not_a_member, "{member} is not a member of group {name}.", member, name);
-        let remedy = text!(
-            level,
-            not_a_member_remedy,
+        let message = format!("{member} is not a member of group {name}.");
+        let remedy = format!(
             "Choose one of: {members}. If the group file has changed, apply it first.",
             members = members.join(", ")
         );
@@ -43,35 +40,21 @@ pub(super) fn confirm(
         }
         return Err(Fault::new(
             btn::CANNOT_CONFIRM_PRIMARY,
-            text!(
-                level,
-                nothing_to_confirm,
-                "{name} needs no confirmation: {primary} is its recorded primary.",
-                name,
-                primary = group.primary
-            ),
-            text!(
-                level,
-                nothing_to_confirm_remedy,
+            format!("{name} needs no confirmation: {primary} is its recorded primary.", primary = group.primary),
+            format!(
                 "Run \"baton switchover {name}\" to move the role. If it has already moved, run \"baton adopt \
-                 {name} --reason …\".",
-                name
+                 {name} --reason …\"."
             ),
         ));
     }
     if context.author.why.trim().is_empty() {
-        let message = text!(level, confirmation_needs_reason, "confirming the primary of {name} needs a reason.", name);
+        let message = format!("confirming the primary of {name} needs a reason.");
         return Err(Fault::new(btn::REASON_REQUIRED, message, "Give one with --reason."));
     }
     group.unsettled = None;
     group.disputed = None;
     group.revision += 1;
-    record_history(
-        group,
-        level,
-        context,
-        text!(level, primary_confirmed, "{member} confirmed as primary after disaster recovery", member),
-    );
+    record_history(group, level, context, format!("{member} confirmed as primary after disaster recovery"));
     if group.primary != *member {
         let run = group.open_run.as_ref().and_then(|id| state.runs.get_mut(id));
         record_moved_role(name, group, run, member, context);
@@ -100,9 +83,8 @@ fn record_moved_role(
     group.suspension.hosts.clear();
     let last = RunId { group: name.clone(), number: group.last_run };
     let by = group.open_run.clone().unwrap_or(last);
-    let because =
-        text!(context.level, detached_by_recovery, "another member was confirmed as primary after disaster recovery");
-    let detached = MemberUnavailability::Detached { by, since: context.author.when, because };
+    let because = "another member was confirmed as primary after disaster recovery";
+    let detached = MemberUnavailability::Detached { by, since: context.author.when, because: because.to_owned() };
     group.standings.insert(old, detached);
     crate::progress::discard_permits::revoke(&mut group.replication);
     group.replication.refused_discards.clear();
@@ -135,9 +117,7 @@ pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogComman
         | LogCommand::StartBooked { plan, .. } => Some(&**plan),
         _ => run.map(|run| &*run.plan),
     };
-    if let Some(fault) =
-        unconfirmed_primary_error(name, group, state.level).or_else(|| blocked_by_other_group(state, plan?))
-    {
+    if let Some(fault) = unconfirmed_primary_error(name, group).or_else(|| blocked_by_other_group(state, plan?)) {
         return Err(fault);
     }
     let Some(run) = run else { return Ok(()) };
@@ -149,24 +129,16 @@ pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogComman
     if can_continue {
         return Ok(());
     }
-    let message = text!(
-        state.level,
-        planned_for_other_primary,
+    let message = format!(
         "{run} cannot continue: it was planned for a different primary, and {primary} is now primary \
                  of {name}.",
-        name,
         run = run.id,
         primary = group.primary
     );
     Err(Fault::new(
         btn::PRIMARY_UNCONFIRMED,
         message,
-        text!(
-            state.level,
-            planned_for_other_primary_remedy,
-            "Abort it with \"baton abort {run} --reason …\".",
-            run = run.id
-        ),
+        format!("Abort it with \"baton abort {run} --reason …\".", run = run.id),
     ))
 }
 
@@ -186,28 +158,21 @@ pub(super) fn blocked_by_other_group(state: &ReplicatedState, plan: &ExecutionPl
         })?;
     Some(Fault::new(
         btn::PRIMARY_UNCONFIRMED,
-        text!(
-            state.level,
-            shared_host_unconfirmed,
+        format!(
             "{host} receives no updates for {group} until the primary of {other}, which shares this host, \
                  is confirmed.",
-            host,
-            other,
             group = plan.group
         ),
-        text!(
-            state.level,
-            shared_host_unconfirmed_remedy,
+        format!(
             "Check which member is primary, then run \"baton cluster confirm-primary {other} MEMBER \
-                 --reason …\".",
-            other
+                 --reason …\"."
         ),
     ))
 }
 
 /// Returns an error if the group's primary has not been confirmed since disaster recovery, or if there is evidence that
 /// the group's recorded state is outdated.
-pub(super) fn unconfirmed_primary_error(name: &GroupName, group: &Group, level: FeatureLevel) -> Option<Fault> {
+pub(super) fn unconfirmed_primary_error(name: &GroupName, group: &Group) -> Option<Fault> {
     if let Some(evidence) = &group.disputed {
         let message = format!("the recorded state of {name} is outdated: {evidence}.");
         return Some(Fault::new(btn::PRIMARY_UNCONFIRMED, message, "Run \"baton cluster recover --reason …\"."));
@@ -215,18 +180,10 @@ pub(super) fn unconfirmed_primary_error(name: &GroupName, group: &Group, level: 
     group.unsettled.map(|_| {
         Fault::new(
             btn::PRIMARY_UNCONFIRMED,
-            text!(
-                level,
-                primary_unconfirmed,
-                "the primary of {name} has not been confirmed since disaster recovery.",
-                name
-            ),
-            text!(
-                level,
-                primary_unconfirmed_remedy,
+            format!("the primary of {name} has not been confirmed since disaster recovery."),
+            format!(
                 "Check which member is primary, then run \"baton cluster confirm-primary {name} MEMBER \
-                 --reason …\".",
-                name
+                 --reason …\"."
             ),
         )
     })

@@ -27,13 +27,7 @@ pub(super) fn confirm(
         let not_waiting = || {
             Fault::new(
                 btn::STEP_NOT_WAITING,
-                text!(
-                    context.level,
-                    not_awaiting_confirmation,
-                    "step {step} of {id} is not waiting for confirmation or approval.",
-                    step,
-                    id
-                ),
+                format!("step {step} of {id} is not waiting for confirmation or approval."),
                 format!("See what it waits for with \"baton show {id}\"."),
             )
         };
@@ -106,10 +100,6 @@ pub(super) fn require_second_operator(
             "step {step} of {} needs the approval of a second person, and {} started the run.",
             own.id, context.author.who
         ),
-        text!(
-            context.level,
-            second_person_remedy,
-            "Ask another operator with the approver or admin role to approve it."
-        ),
+        "Ask another operator with the approver or admin role to approve it.",
     ))
 }

@@ -25,7 +25,7 @@ pub(super) fn declare(
         && state.open_run(name).is_some_and(|run| run.transferred && run.phase.is_halted());
     let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
     if let Some(open) = group.active_run().filter(|_| !has_halted_after_transfer) {
-        return Err(group_busy(name, open, level));
+        return Err(group_busy(name, open));
     }
     if context.author.why.trim().is_empty() {
         return Err(Fault::new(

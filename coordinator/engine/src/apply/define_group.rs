@@ -106,12 +106,7 @@ pub(super) fn define(
         );
         if let Some(group) = state.groups.get_mut(name) {
             flag_diverged_hosts(group, diverged);
-            record_history(
-                group,
-                state.level,
-                context,
-                text!(context.level, group_created, "group created at revision {revision}", revision),
-            );
+            record_history(group, state.level, context, format!("group created at revision {revision}"));
         }
         return Ok(ProposalResult::Defined { revision });
     };
@@ -125,16 +120,12 @@ pub(super) fn define(
         // the primary is still unconfirmed. The run cannot finish until an operator confirms the primary. To do that,
         // the operator may first have to add the real primary to the recovered group.
         if is_confirmed || !state.level.has(GatedClusterFeature::RedefineDuringRecovery) {
-            return Err(group_busy(name, open, context.level));
+            return Err(group_busy(name, open));
         }
         if !adds_only(&group.definition, definition) {
-            let remedy = text!(
-                context.level,
-                only_additions_remedy,
-                "Apply a file that only adds members and hosts. Then confirm the primary, finish or abort the \
-                 run, and apply the final file."
-            );
-            return Err(Fault { remedy, ..group_busy(name, open, context.level) });
+            let remedy = "Apply a file that only adds members and hosts. Then confirm the primary, finish or abort the \
+                 run, and apply the final file.";
+            return Err(Fault { remedy: remedy.to_owned(), ..group_busy(name, open) });
         }
     }
     if is_confirmed && !definition.members.contains(&group.primary) {
@@ -150,16 +141,12 @@ pub(super) fn define(
     {
         return Err(Fault::new(
             btn::PRIMARY_HOST_REMOVED,
-            text!(
-                context.level,
-                lease_holder_removed,
+            format!(
                 "group {name}: the new definition removes {host} from the current primary {primary}, but that \
                  host may still hold the lease.",
-                name,
-                host,
                 primary = group.primary
             ),
-            text!(context.level, lease_holder_removed_remedy, "Move the role to another member, then apply the file."),
+            "Move the role to another member, then apply the file.",
         ));
     }
     let new_server = definition.replication.as_ref().and_then(|rule| rule.hosts.get(&group.primary));
@@ -181,7 +168,7 @@ pub(super) fn define(
         keep_renamed_members_detached(group, definition);
     }
     group.lease_before = outstanding_lease(group.lease_before.take(), &group.definition, definition);
-    lease_holders::redefine(group, definition, as_before, defined, context.level);
+    lease_holders::redefine(group, definition, as_before, defined);
     group.definition = Arc::new(definition.clone());
     group.revision += 1;
     if !definition.members.contains(&group.primary) {
@@ -212,12 +199,7 @@ pub(super) fn define(
     group.readiness.retain(|runbook, _| definition.runbooks.contains_key(runbook));
     group.ends.retain(|runbook, _| runbook.as_str() == ADOPT || definition.runbooks.contains_key(runbook));
     let revision = group.revision;
-    record_history(
-        group,
-        state.level,
-        context,
-        text!(context.level, group_updated, "group updated to revision {revision}", revision),
-    );
+    record_history(group, state.level, context, format!("group updated to revision {revision}"));
     Ok(ProposalResult::Defined { revision })
 }
 
@@ -286,7 +268,7 @@ fn outstanding_lease(
 pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<ProposalResult, Fault> {
     let group = state.groups.get(name).ok_or_else(|| group_not_found(name))?;
     if let Some(open) = &group.open_run {
-        return Err(group_busy(name, open, state.level));
+        return Err(group_busy(name, open));
     }
     if let Some(dependent) = state.dependents_of(name).next() {
         let message = format!("cannot remove group {name}: group {dependent} depends on it.");
@@ -296,17 +278,8 @@ pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<Pr
     if state.removed.len() >= REMOVED_MAX {
         return Err(Fault::new(
             btn::TOO_MANY_REMOVED_GROUPS,
-            text!(
-                state.level,
-                too_many_removed,
-                "cannot remove group {name}: the limit of {REMOVED_MAX} removed groups has been reached.",
-                REMOVED_MAX
-            ),
-            text!(
-                state.level,
-                too_many_removed_remedy,
-                "Reuse the name of a removed group instead of creating a new one."
-            ),
+            format!("cannot remove group {name}: the limit of {REMOVED_MAX} removed groups has been reached."),
+            "Reuse the name of a removed group instead of creating a new one.",
         ));
     }
     let removed = RemovedGroup {
@@ -331,15 +304,10 @@ pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<Pr
 
 /// Builds the "group is busy" error for a group with an unfinished run. The coordinator also returns this error before
 /// it proposes a Raft log entry.
-pub fn group_busy(group: &GroupName, open: &baton_model::ids::RunId, level: FeatureLevel) -> Fault {
+pub fn group_busy(group: &GroupName, open: &baton_model::ids::RunId) -> Fault {
     Fault::new(
         btn::GROUP_BUSY,
-        text!(level, group_busy, "group {group} is busy: run {open} has not finished.", group, open),
-        text!(
-            level,
-            group_busy_remedy,
-            "Watch it with \"baton watch {open}\"; if it is halted, retry or abort it.",
-            open
-        ),
+        format!("group {group} is busy: run {open} has not finished."),
+        format!("Watch it with \"baton watch {open}\"; if it is halted, retry or abort it."),
     )
 }

@@ -87,10 +87,7 @@ pub(super) fn reopen(
         if *index != since || ended.remove(host).is_none() {
             return Ok(ProposalResult::Already);
         }
-        run.record_event(
-            context.author,
-            text!(context.level, lease_reopened, "waiting again for the lease of {host} to end: {why}", host, why),
-        );
+        run.record_event(context.author, format!("waiting again for the lease of {host} to end: {why}"));
         Ok(ProposalResult::Done)
     })
 }

@@ -61,14 +61,7 @@ pub(super) fn record(
     };
     if let LogCommand::OverrideGuard { run, guard } = command {
         events.push((
-            text!(
-                context.level,
-                event_override,
-                "safety check {guard} of {run} was overridden{by}",
-                guard,
-                run,
-                by = author_suffix(context.author)
-            ),
+            format!("safety check {guard} of {run} was overridden{by}", by = author_suffix(context.author)),
             Some(run.clone()),
         ));
     }
@@ -103,11 +96,8 @@ fn group_events(
         (group.last_run > before.last_run).then(|| RunId { group: before.group.clone(), number: group.last_run });
     if let Some(run) = started.as_ref().and_then(|id| state.runs.get(id)) {
         let loss = if run.accepted_loss.is_some() { "; a loss of data is accepted" } else { "" };
-        let message = text!(
-            state.level,
-            event_started,
+        let message = format!(
             "{run} ({runbook}) started{by}{loss}",
-            loss,
             run = run.id,
             runbook = run.plan.runbook,
             by = author_suffix(&run.started)

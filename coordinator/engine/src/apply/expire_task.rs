@@ -62,9 +62,7 @@ fn timeout_report(id: &TaskId, task: &TaskState, level: FeatureLevel, now: Momen
         }
         TaskStatus::Due { not_before, .. } => (
             *not_before,
-            text!(
-                level,
-                task_timed_out,
+            format!(
                 "no report within the timeout of {timeout} plus a grace period of {grace}",
                 timeout = task.timeout,
                 grace = due::grace(task, level)
@@ -74,10 +72,8 @@ fn timeout_report(id: &TaskId, task: &TaskState, level: FeatureLevel, now: Momen
     };
     let fault = Fault::new(
         btn::TASK_EXPIRED,
-        text!(level, outcome_unknown, "{host}: {waited}; the outcome is unknown.", waited, host = id.host),
-        text!(
-            level,
-            outcome_unknown_remedy,
+        format!("{host}: {waited}; the outcome is unknown.", host = id.host),
+        format!(
             "Check the host. Then run \"baton retry {run}\", which checks the current state first, or \
                  \"baton skip {run} {step} --reason …\".",
             run = id.run,

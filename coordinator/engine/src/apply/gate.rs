@@ -19,7 +19,7 @@ pub(super) fn resolve(
 ) -> Result<ProposalResult, Fault> {
     with_run(state, id, |state, run| {
         let Some(decision) = progress::pending_gate_decision(state, run) else { return Ok(ProposalResult::Already) };
-        progress::apply_gate_decision(state, run, decision, context.author, context.index);
+        progress::apply_gate_decision(run, decision, context.author, context.index);
         progress::advance(state, run, context.author, context.index);
         Ok(ProposalResult::Done)
     })

@@ -12,7 +12,6 @@ use baton_model::ids::{Epoch, GroupName, HostName};
 use crate::{
     assign,
     command::{GroupDefinition, HostsWithUnchangedLeaseRequirements, ProposalResult},
-    level::FeatureLevel,
     state::{Group, ReplicatedState},
 };
 
@@ -99,7 +98,6 @@ pub(super) fn redefine(
     new: &GroupDefinition,
     as_before: Option<&HostsWithUnchangedLeaseRequirements>,
     defined: Option<u64>,
-    level: FeatureLevel,
 ) {
     let Some(defined) = defined else {
         // The new lease settings may require more services to stop when the lease expires, so the agents must confirm
@@ -116,12 +114,8 @@ pub(super) fn redefine(
     let (holding, unconfirmed): (BTreeSet<HostName>, BTreeSet<HostName>) =
         std::mem::take(&mut group.holding).into_iter().partition(is_unchanged);
     group.holding = holding;
-    let why = text!(
-        level,
-        definition_unacknowledged,
-        "its agent has not acknowledged the latest group file, which has stricter lease requirements"
-    );
-    group.doubted.extend(unconfirmed.into_iter().map(|host| (host, why.clone())));
+    let why = "its agent has not acknowledged the latest group file, which has stricter lease requirements";
+    group.doubted.extend(unconfirmed.into_iter().map(|host| (host, why.to_owned())));
     group.doubted.retain(|host, _| new.hosts.contains(host));
     group.suspension.hosts.retain(|host| new.lease.is_some() && new.hosts.contains(host));
     group.defined = defined;

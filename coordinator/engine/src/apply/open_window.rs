@@ -51,13 +51,9 @@ pub(super) fn open(
             current.window_opened = Some(now);
             let agreeing = clocks.iter().filter(|(_, clock)| window.is_open(**clock)).map(|(name, _)| name.as_str());
             let agreeing: Vec<&str> = agreeing.collect();
-            let message = text!(
-                context.level,
-                window_opened,
+            let message = format!(
                 "window {window} is open according to {count} of {coordinators} coordinators ({names}): \
                  starting step {step}",
-                coordinators,
-                step,
                 window = window.name,
                 count = agreeing.len(),
                 names = agreeing.join(", ")

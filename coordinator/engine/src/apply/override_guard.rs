@@ -37,13 +37,8 @@ pub(super) fn override_guard(
             let available = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(Fault::new(
                 btn::INVALID_OVERRIDE,
-                text!(
-                    context.level,
-                    no_such_safety_check,
-                    "{id} has no safety check {guard:?} that can be overridden during the run (available: {available}).",
-                    id,
-                    guard,
-                    available
+                format!(
+                    "{id} has no safety check {guard:?} that can be overridden during the run (available: {available})."
                 ),
                 format!("See \"baton show {id}\"."),
             ));

@@ -211,7 +211,7 @@ pub(super) fn waive(
     target: &TaskSelector,
 ) -> Result<ProposalResult, Fault> {
     if let Some(open) = state.blocking_run(&id.group) {
-        return Err(group_busy(&id.group, &open.id, context.level));
+        return Err(group_busy(&id.group, &open.id));
     }
     if context.author.why.trim().is_empty() {
         return Err(Fault::new(

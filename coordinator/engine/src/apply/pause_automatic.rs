@@ -26,13 +26,7 @@ pub(super) fn set_automatic(
     if context.author.why.trim().is_empty() && action != AutomaticFailoverAction::Resume {
         return Err(Fault::new(
             btn::REASON_REQUIRED,
-            text!(
-                level,
-                automatic_needs_reason,
-                "cannot {verb} automatic failover of {name} without a reason.",
-                name,
-                verb = action.as_str()
-            ),
+            format!("cannot {verb} automatic failover of {name} without a reason.", verb = action.as_str()),
             "Give one with --reason.",
         ));
     }
@@ -60,15 +54,14 @@ pub(super) fn set_automatic(
         AutomaticFailoverAction::Rearm => {
             // Automatic failover cannot be rearmed while the group has an unfinished run.
             if let Some(open) = group.active_run() {
-                return Err(group_busy(name, open, level));
+                return Err(group_busy(name, open));
             }
             let rollback = group.rollback.take();
             group.owed.take_if(|owed| Some(&owed.run) == aborted_run.as_ref());
             match group.automatic.limited.take() {
                 Some(limited) => {
                     let ChangeAuthor { who, when, why } = context.author;
-                    let message =
-                        text!(level, rearmed, "rearmed by {who} ({why}) after {run}", who, why, run = limited.by);
+                    let message = format!("rearmed by {who} ({why}) after {run}", run = limited.by);
                     group.automatic.record_decision(*when, super::confirm_cause::truncate_text(&message));
                 }
                 None if aborted_run.is_none() && rollback.is_none() => return Ok(ProposalResult::Already),
@@ -82,10 +75,7 @@ pub(super) fn set_automatic(
         && let Some(run) = state.runs.get_mut(&id)
     {
         run.settled = true;
-        run.record_event(
-            context.author,
-            text!(level, leftovers_resolved, "the changes left by this run were marked as resolved"),
-        );
+        run.record_event(context.author, "the changes left by this run were marked as resolved");
     }
     Ok(ProposalResult::Done)
 }

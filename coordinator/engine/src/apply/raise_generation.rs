@@ -9,11 +9,8 @@ pub(super) fn raise(state: &mut ReplicatedState, generation: u64) -> Result<Prop
     if generation <= state.generation {
         return Err(Fault::new(
             btn::GENERATION_TOO_LOW,
-            text!(
-                state.level,
-                generation_too_low,
+            format!(
                 "generation {generation} is not higher than the current generation {current}.",
-                generation,
                 current = state.generation
             ),
             "Choose a higher one.",

@@ -39,12 +39,8 @@ pub(super) fn record(
     if interventions.len() > INTERVENTIONS_MAX {
         return Err(Fault::new(
             btn::REPORT_TOO_LARGE,
-            text!(
-                context.level,
-                too_many_interventions,
+            format!(
                 "{host} reported {count} interventions at once; the limit is {INTERVENTIONS_MAX}.",
-                host,
-                INTERVENTIONS_MAX,
                 count = interventions.len()
             ),
             "This is a defect; report it.",

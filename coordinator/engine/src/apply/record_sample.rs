@@ -28,22 +28,16 @@ pub(super) fn record(
     let reject = |reason: String| {
         Err(Fault::new(
             btn::SAMPLE_DISCARDED,
-            text!(level, sample_discarded, "sample from {host} discarded: {reason}.", host, reason),
-            text!(level, sample_discarded_remedy, "Check \"samples\" in the group file."),
+            format!("sample from {host} discarded: {reason}."),
+            "Check \"samples\" in the group file.",
         ))
     };
     if !group.definition.hosts.contains(host) {
-        return reject(text!(level, sample_host_unknown, "the host is not in group {name}", name));
+        return reject(format!("the host is not in group {name}"));
     }
     let bytes = sampled.data.to_string().len();
     if bytes > SAMPLE_BYTES_MAX {
-        return reject(text!(
-            level,
-            sample_too_large,
-            "{bytes} bytes exceeds the limit of {SAMPLE_BYTES_MAX}",
-            bytes,
-            SAMPLE_BYTES_MAX
-        ));
+        return reject(format!("{bytes} bytes exceeds the limit of {SAMPLE_BYTES_MAX}"));
     }
     // Ignore a query result that is older than the stored one; it may come from an earlier leader.
     let stored = group.samples.get(sample).and_then(|hosts| hosts.get(host));

@@ -43,11 +43,7 @@ pub(super) fn recover(
         // entries. If so, a removal notice would wrongly make its hosts stop fencing the primary.
         removed.hosts.clear();
     }
-    let why = text!(
-        context.level,
-        recovered,
-        "the coordinators were recovered and may have lost recent changes: check the hosts"
-    );
+    let why = "the coordinators were recovered and may have lost recent changes: check the hosts";
     let mut open = Vec::new();
     for group in state.groups.values_mut() {
         // Advance the epoch past any value already used. Runbooks name files after the epoch, and would treat an
@@ -67,11 +63,11 @@ pub(super) fn recover(
         }
         // The scheduled run may already have started or been canceled in the log entries that were lost.
         if let Some(booking) = group.booking.as_mut().filter(|booking| booking.missed.is_none()) {
-            booking.missed = Some(why.clone());
+            booking.missed = Some(why.to_owned());
         }
         open.extend(group.open_run.clone());
     }
-    open.iter().try_for_each(|run| halt(state, context, run, &why))?;
+    open.iter().try_for_each(|run| halt(state, context, run, why))?;
     Ok(ProposalResult::Done)
 }
 
@@ -138,7 +134,7 @@ fn halt(state: &mut ReplicatedState, context: &LogApplyContext<'_>, id: &RunId, 
             RunPhase::Aborting => RunPhase::AbortHalted { why: reason.to_owned() },
             halted => halted,
         };
-        let also = run.cancel_failback(context.level);
+        let also = run.cancel_failback();
         run.record_event(context.author, format!("halted: {reason}{also}"));
         Ok(())
     })

@@ -14,7 +14,6 @@ use crate::{
     connection_check::{
         CONNECTION_CHECKS_MAX, ConnectionOutcome, CoordinatorConnectivityReport, REASON_BYTES_MAX, verify_unreachable,
     },
-    level::FeatureLevel,
     progress,
     state::{ReplicatedState, run::StepStatus},
 };
@@ -53,8 +52,8 @@ pub(super) fn report(
         if !is_current || run.phase.is_finished() || run.phase.is_abort() {
             return Ok(ProposalResult::Already);
         }
-        check_size(results.checks, endpoints.len(), context.level)?;
-        let verdict = match verify_unreachable(endpoints, results.checks, from, results.coordinators, context.level) {
+        check_size(results.checks, endpoints.len())?;
+        let verdict = match verify_unreachable(endpoints, results.checks, from, results.coordinators) {
             Ok(note) => StepStatus::Done { note, by: None },
             Err(why) => StepStatus::Failed { why },
         };
@@ -72,7 +71,7 @@ pub(super) fn report(
 
 /// Rejects oversized connection check results, to keep the replicated state small. The leader truncates results before
 /// it proposes them, so an oversized report indicates a bug.
-fn check_size(checks: &[CoordinatorConnectivityReport], endpoints: usize, level: FeatureLevel) -> Result<(), Fault> {
+fn check_size(checks: &[CoordinatorConnectivityReport], endpoints: usize) -> Result<(), Fault> {
     let long = |check: &CoordinatorConnectivityReport| {
         let why = check.endpoints.iter().map(|result| match &result.connection {
             ConnectionOutcome::Made => 0,
@@ -85,12 +84,9 @@ fn check_size(checks: &[CoordinatorConnectivityReport], endpoints: usize, level:
     }
     Err(Fault::new(
         btn::REPORT_TOO_LARGE,
-        text!(
-            level,
-            connection_results_too_large,
+        format!(
             "the connection check results of {count} coordinators for {endpoints} endpoints exceed the \
                  size limit.",
-            endpoints,
             count = checks.len()
         ),
         "This is a defect; report it.",

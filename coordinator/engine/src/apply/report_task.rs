@@ -36,7 +36,7 @@ pub(super) fn report(
     if !state.runs.contains_key(&id.run) {
         return Ok(ProposalResult::Already);
     }
-    check_size(report, context.level)?;
+    check_size(report)?;
     with_run(state, &id.run, |state, run| {
         let is_finished = run.phase.is_finished();
         // If the host found the task's work already done, its report has no result data. Use the data that the same
@@ -117,13 +117,7 @@ fn update_halt_reason(run: &mut Run, id: &TaskId, outcome: TaskOutcome, level: F
     if let RunPhase::Halted { why: reason } | RunPhase::AbortHalted { why: reason } = &mut run.phase
         && !is_blocked
     {
-        *reason = text!(
-            level,
-            halt_resolved,
-            "the run can be resumed: a late report shows {id} as {outcome}",
-            id,
-            outcome = outcome.as_str()
-        );
+        *reason = format!("the run can be resumed: a late report shows {id} as {outcome}", outcome = outcome.as_str());
     }
 }
 
@@ -140,7 +134,7 @@ pub(super) fn decline(
         id,
         &TaskReport {
             outcome: TaskOutcome::Refused,
-            summary: text!(context.level, order_rejected, "the agent rejected the order; nothing was changed"),
+            summary: "the agent rejected the order; nothing was changed".to_owned(),
             fault: Some(fault.clone()),
             output: Default::default(),
             data: serde_json::Value::Null,
@@ -153,7 +147,7 @@ pub(super) fn decline(
 
 /// Rejects an oversized task report, to keep the replicated state small. Agents truncate their reports, so an oversized
 /// report indicates a bug.
-fn check_size(report: &TaskReport, level: FeatureLevel) -> Result<(), Fault> {
+fn check_size(report: &TaskReport) -> Result<(), Fault> {
     let output = report.output.head.len() + report.output.tail.len();
     let data = report.data.to_string().len();
     let rest = report.summary.len() + report.fault.as_ref().map_or(0, |fault| fault.message.len() + fault.remedy.len());
@@ -164,11 +158,7 @@ fn check_size(report: &TaskReport, level: FeatureLevel) -> Result<(), Fault> {
                 "the report is too large: {output} bytes of output, {data} of data, {rest} of summary and fault, {} attachments.",
                 report.attachments.len()
             ),
-            text!(
-                level,
-                report_too_large_remedy,
-                "Check the agent's version: agents truncate each part to 16 KiB and send at most 64 attachments."
-            ),
+            "Check the agent's version: agents truncate each part to 16 KiB and send at most 64 attachments.",
         ));
     }
     Ok(())

@@ -4,7 +4,6 @@ use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
     command::ProposalResult,
-    level::GatedClusterFeature,
     progress,
     state::{ReplicatedState, RunPhase},
 };
@@ -28,29 +27,11 @@ pub(super) fn resume(
                 RunPhase::Halted { why } | RunPhase::AbortHalted { why } => why.clone(),
                 _ => String::new(),
             };
-            let options = format!(
-                "\"baton retry {id}\", or \"baton skip {id} STEP --reason …\", or \"baton abort {id} --reason …\"."
+            let message = format!("cannot resume {id}: {}.", why.trim_end_matches('.'));
+            let remedy = format!(
+                "Run \"baton retry {id}\", or \"baton skip {id} STEP --reason …\", or \"baton abort {id} --reason …\"."
             );
-            return Err(if state.level.has(GatedClusterFeature::DetailedHistory) {
-                let message = text!(
-                    context.level,
-                    cannot_resume,
-                    "cannot resume {id}: {reason}.",
-                    id,
-                    reason = why.trim_end_matches('.')
-                );
-                Fault::new(
-                    btn::CANNOT_RESUME,
-                    message,
-                    text!(context.level, cannot_resume_remedy, "Run {options}", options),
-                )
-            } else {
-                Fault::new(
-                    btn::CANNOT_RESUME,
-                    format!(released!(cannot_resume_before_level_4), id = id, why = why),
-                    options,
-                )
-            });
+            return Err(Fault::new(btn::CANNOT_RESUME, message, remedy));
         }
         run.phase = if run.phase.is_abort() { RunPhase::Aborting } else { RunPhase::Running };
         run.record_event(context.author, "resumed");

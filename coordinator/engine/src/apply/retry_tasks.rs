@@ -85,7 +85,7 @@ pub(super) fn retry(
                 Err(no_matching_task_error(run, target, state.level))
             };
         }
-        run.record_event(context.author, format!("retry of {}", describe_steps(&retried, state.level)));
+        run.record_event(context.author, format!("retry of {}", describe_steps(&retried)));
         resume_if_unblocked(run, state.level);
         progress::advance(state, run, context.author, context.index);
         Ok(ProposalResult::Done)
@@ -101,10 +101,7 @@ pub(super) fn awaits_retry(run: &Run, step: &StepId, target: &TaskSelector) -> b
 }
 
 /// Formats the affected steps, each with its number of tasks.
-pub(super) fn describe_steps(steps: &[(StepId, usize)], level: FeatureLevel) -> String {
-    if !level.has(GatedClusterFeature::DetailedHistory) {
-        return steps.iter().map(|(_, count)| count).sum::<usize>().to_string();
-    }
+pub(super) fn describe_steps(steps: &[(StepId, usize)]) -> String {
     let describe = |(step, count): &(StepId, usize)| match count {
         1 => format!("step {step}"),
         count => format!("step {step} on {count} hosts"),
@@ -165,15 +162,7 @@ pub(super) fn no_matching_task_error(run: &Run, target: &TaskSelector, level: Fe
     let open = if at.is_empty() { "nothing".to_owned() } else { at.join(", ") };
     Fault::new(
         btn::NOTHING_TO_RETRY,
-        text!(
-            level,
-            not_blocked_there,
-            "{run} is not blocked at {step} on {host}; it is blocked at: {open}.",
-            step,
-            host,
-            open,
-            run = run.id
-        ),
+        format!("{run} is not blocked at {step} on {host}; it is blocked at: {open}.", run = run.id),
         format!("See \"baton show {}\".", run.id),
     )
 }

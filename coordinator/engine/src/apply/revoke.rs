@@ -36,17 +36,8 @@ pub(super) fn revoke(
     if state.revoked.len() >= REVOKED_MAX && !state.revoked.contains_key(identity) {
         return Err(Fault::new(
             btn::TOO_MANY_REVOCATIONS,
-            text!(
-                context.level,
-                too_many_revocations,
-                "cannot revoke {identity}: the limit of {REVOKED_MAX} revoked identities has been reached.",
-                REVOKED_MAX
-            ),
-            text!(
-                context.level,
-                too_many_revocations_remedy,
-                "Nothing was changed. Rotate the certificate authority as described in docs/security.md."
-            ),
+            format!("cannot revoke {identity}: the limit of {REVOKED_MAX} revoked identities has been reached."),
+            "Nothing was changed. Rotate the certificate authority as described in docs/security.md.",
         ));
     }
     let now = context.author.when;

@@ -15,7 +15,7 @@ use baton_model::{
 
 use crate::{
     command::ProposalResult,
-    level::FeatureLevel,
+    level::GatedClusterFeature,
     state::{DrillFailback, DrillRun, Group, ReplicatedState, Run, RunPhase, ScheduledRun},
 };
 
@@ -34,34 +34,22 @@ pub(super) fn schedule_run(
     inputs: &BTreeMap<String, String>,
     plan: &ExecutionPlan,
 ) -> Result<ProposalResult, Fault> {
-    check_schedulable(plan, at, context.author.when, context.level)?;
-    check_no_open_drill(state, context, plan)?;
+    check_schedulable(plan, at, context.author.when)?;
+    check_no_open_drill(state, plan)?;
     store_schedule(state, context, &plan.group, reviewed_schedule(context, at, inputs, plan))
 }
 
-pub(super) fn check_no_open_drill(
-    state: &ReplicatedState,
-    context: &LogApplyContext<'_>,
-    plan: &ExecutionPlan,
-) -> Result<(), Fault> {
+pub(super) fn check_no_open_drill(state: &ReplicatedState, plan: &ExecutionPlan) -> Result<(), Fault> {
     // A failover drill ends by scheduling a failback, and a group can have only one scheduled run. So accept no other
     // scheduled run while a drill is running. Otherwise the primary role would never move back.
     let has_failback = |run: &&Run| run.drill.as_ref().is_some_and(|drill| drill.back.is_some());
     if let Some(run) = state.open_run(&plan.group).filter(has_failback) {
-        let message = text!(
-            context.level,
-            failback_reserved,
-            "cannot schedule a run: {run} is a drill, and its failback must be scheduled next.",
-            run = run.id
-        );
+        let message =
+            format!("cannot schedule a run: {run} is a drill, and its failback must be scheduled next.", run = run.id);
         return Err(Fault::new(
             btn::ALREADY_SCHEDULED,
             message,
-            text!(
-                context.level,
-                failback_reserved_remedy,
-                "Schedule the run after the failback. See \"baton schedule list\"."
-            ),
+            "Schedule the run after the failback. See \"baton schedule list\".",
         ));
     }
     Ok(())
@@ -97,7 +85,7 @@ pub(super) fn schedule_drill(
 ) -> Result<ProposalResult, Fault> {
     // Reject a drill while another run is unfinished, or the drill would start unexpectedly when that run ends.
     if let Some(open) = state.groups.get(name).and_then(Group::active_run) {
-        return Err(group_busy(name, open, context.level));
+        return Err(group_busy(name, open));
     }
     let drill = Some(DrillRun { back: Some(failback.clone()) });
     store_schedule(state, context, name, drill_schedule(context.index, at, context.author, runbook, None, drill))
@@ -128,18 +116,15 @@ pub(super) fn drill_schedule(
 
 /// Checks that the group has no scheduled run that a new one may not replace.
 pub fn check_replaceable(state: &ReplicatedState, name: &GroupName, is_drill: bool) -> Result<(), Fault> {
-    let (level, group) = (state.level, state.groups.get(name).ok_or_else(|| group_not_found(name))?);
+    let group = state.groups.get(name).ok_or_else(|| group_not_found(name))?;
     // The new scheduled run may replace the existing one in two cases: the existing one failed to start, or both are
     // failover drills.
     let is_replaceable = |existing: &ScheduledRun| {
         existing.missed.is_some() || (existing.is_drill_start() && existing.site_move.is_none() && is_drill)
     };
     if let Some(existing) = group.booking.as_ref().filter(|existing| !is_replaceable(existing)) {
-        let message = text!(
-            level,
-            already_scheduled,
+        let message = format!(
             "{name} already has a scheduled run: {runbook} at {at}, scheduled by {author}.",
-            name,
             runbook = existing.runbook,
             at = existing.at.utc(),
             author = existing.by.who
@@ -147,7 +132,7 @@ pub fn check_replaceable(state: &ReplicatedState, name: &GroupName, is_drill: bo
         return Err(Fault::new(
             btn::ALREADY_SCHEDULED,
             message,
-            text!(level, already_scheduled_remedy, "Cancel it first with \"baton schedule cancel {name}\".", name),
+            format!("Cancel it first with \"baton schedule cancel {name}\"."),
         ));
     }
     Ok(())
@@ -162,7 +147,7 @@ pub(super) fn store_schedule(
     check_replaceable(state, name, scheduled.is_drill_start())?;
     let (level, group) = (state.level, state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?);
     let subject = if scheduled.drill.is_some() { "a drill" } else { scheduled.runbook.as_str() };
-    let description = text!(level, scheduled, "scheduled {subject} for {at}", subject, at = scheduled.at.utc());
+    let description = format!("scheduled {subject} for {at}", at = scheduled.at.utc());
     group.booking = Some(scheduled);
     record_history(group, level, context, description);
     Ok(ProposalResult::Done)
@@ -199,48 +184,28 @@ pub(super) fn postpone_drill(
     let until = context.author.when.plus(DRILL_POSTPONEMENT);
     group.booking.take_if(|scheduled| scheduled.is_drill_start() && scheduled.site_move.is_none());
     group.drill_put_off = Some(until);
-    record_history(
-        group,
-        level,
-        context,
-        text!(level, drills_postponed, "automatic drills postponed until {until}", until = until.utc()),
-    );
+    record_history(group, level, context, format!("automatic drills postponed until {until}", until = until.utc()));
     Ok(ProposalResult::Done)
 }
 
 /// Checks that the plan can be scheduled. Also called when the plan is shown, so that the operator does not confirm a
 /// plan that is then rejected.
-pub fn check_schedulable(plan: &ExecutionPlan, at: Moment, now: Moment, level: FeatureLevel) -> Result<(), Fault> {
-    check_unattended(plan, level)?;
+pub fn check_schedulable(plan: &ExecutionPlan, at: Moment, now: Moment) -> Result<(), Fault> {
+    check_unattended(plan)?;
     if at > now {
         return Ok(());
     }
-    let message =
-        text!(level, time_in_past, "cannot schedule a run for {at}: that time is in the past.", at = at.utc());
-    Err(Fault::new(
-        btn::TIME_HAS_PASSED,
-        message,
-        text!(level, time_in_past_remedy, "Specify a future time, or omit --at to start the run now."),
-    ))
+    let message = format!("cannot schedule a run for {at}: that time is in the past.", at = at.utc());
+    Err(Fault::new(btn::TIME_HAS_PASSED, message, "Specify a future time, or omit --at to start the run now."))
 }
 
-fn check_unattended(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fault> {
+fn check_unattended(plan: &ExecutionPlan) -> Result<(), Fault> {
     let ExecutionPlan { group, runbook, .. } = plan;
     if plan.kind != RunbookKind::Forced && !plan.loses_data && runbook.as_str() != ADOPT {
         return Ok(());
     }
-    let message = text!(
-        level,
-        not_schedulable,
-        "cannot schedule {runbook} of {group}: it requires an operator when it starts.",
-        runbook,
-        group
-    );
-    Err(Fault::new(
-        btn::NOT_SCHEDULABLE,
-        message,
-        text!(level, not_schedulable_remedy, "Start it manually, without --at."),
-    ))
+    let message = format!("cannot schedule {runbook} of {group}: it requires an operator when it starts.");
+    Err(Fault::new(btn::NOT_SCHEDULABLE, message, "Start it manually, without --at."))
 }
 
 /// Cancels the group's scheduled run. An operator can cancel any scheduled run. A coordinator can cancel only a drill
@@ -265,9 +230,7 @@ pub(super) fn cancel(
         group,
         level,
         context,
-        text!(
-            level,
-            schedule_cancelled,
+        format!(
             "cancelled the scheduled run of {runbook} at {at}",
             runbook = scheduled.runbook,
             at = scheduled.at.utc()
@@ -286,23 +249,15 @@ pub(super) fn start(
 ) -> Result<ProposalResult, Fault> {
     let scheduled = state.groups.get(&plan.group).and_then(|group| group.booking.as_ref());
     let Some(scheduled) = scheduled.filter(|scheduled| scheduled.number == number && scheduled.missed.is_none()) else {
-        let message = text!(
-            context.level,
-            no_longer_scheduled,
-            "cannot start the scheduled run of {group}: it is no longer scheduled.",
-            group = plan.group
-        );
-        return Err(Fault::new(btn::NO_LONGER_SCHEDULED, message, "See \"baton bookings\"."));
+        let message =
+            format!("cannot start the scheduled run of {group}: it is no longer scheduled.", group = plan.group);
+        let list = if state.level.has(GatedClusterFeature::ScheduleListRemedy) { "schedule list" } else { "bookings" };
+        return Err(Fault::new(btn::NO_LONGER_SCHEDULED, message, format!("See \"baton {list}\".")));
     };
-    check_unattended(plan, context.level)?;
+    check_unattended(plan)?;
     let description = match scheduled.drill {
-        Some(_) => text!(context.level, started_as_drill, "started as a drill"),
-        None => text!(
-            context.level,
-            started_as_scheduled,
-            "started as scheduled (requested at {at})",
-            at = scheduled.by.when.utc()
-        ),
+        Some(_) => "started as a drill".to_owned(),
+        None => format!("started as scheduled (requested at {at})", at = scheduled.by.when.utc()),
     };
     let drill = scheduled.drill.clone();
     let options =
@@ -337,9 +292,7 @@ pub(super) fn record_missed(
         return Ok(ProposalResult::Already);
     };
     scheduled.missed = Some(truncate_text(reason));
-    let message = text!(
-        level,
-        schedule_missed,
+    let message = format!(
         "the scheduled run of {runbook} at {at} did not start",
         runbook = scheduled.runbook,
         at = scheduled.at.utc()

@@ -29,8 +29,8 @@ pub(super) fn schedule(
     inputs: &BTreeMap<GroupName, BTreeMap<String, String>>,
 ) -> Result<ProposalResult, Fault> {
     for SiteMoveRun { plan, drill, .. } in &start.runs {
-        check_schedulable(plan, at, context.author.when, context.level)?;
-        check_no_open_drill(state, context, plan)?;
+        check_schedulable(plan, at, context.author.when)?;
+        check_no_open_drill(state, plan)?;
         check_replaceable(state, &plan.group, drill.is_some())?;
     }
     let site_move = Some(ScheduledSiteMove { from: start.from.clone(), to: start.to.clone() });

@@ -74,7 +74,7 @@ pub(super) fn skip(
                 continue;
             }
             match run.planned_step(step).map(|planned| &planned.work) {
-                Some(StepOperation::Transfer { .. }) => return Err(transfer_not_skippable_error(run, context.level)),
+                Some(StepOperation::Transfer { .. }) => return Err(transfer_not_skippable_error(run)),
                 Some(StepOperation::Approval { .. }) => {
                     confirm_step::require_second_operator(state, run, step, context)?
                 }
@@ -142,7 +142,7 @@ pub(super) fn skip(
         if skipped.is_empty() {
             return Err(nothing_to_skip_error(run, target, state.level));
         }
-        run.record_event(context.author, format!("skip of {}", describe_steps(&skipped, state.level)));
+        run.record_event(context.author, format!("skip of {}", describe_steps(&skipped)));
         resume_if_unblocked(run, state.level);
         progress::advance(state, run, context.author, context.index);
         Ok(ProposalResult::Done)
@@ -168,17 +168,13 @@ fn single_blocker(run: &Run, target: &TaskSelector, level: FeatureLevel) -> Resu
             let steps: Vec<String> = several.iter().map(|entry| entry.step.to_string()).collect();
             Err(Fault::new(
                 btn::SEVERAL_BLOCKING_STEPS,
-                text!(
-                    level,
-                    several_steps_blocked,
+                format!(
                     "{run} is blocked at {count} steps: {steps}.",
                     run = run.id,
                     count = steps.len(),
                     steps = steps.join(", ")
                 ),
-                text!(
-                    level,
-                    several_steps_blocked_remedy,
+                format!(
                     "Skip each step by name, for example \"baton skip {run} {step} --reason …\".",
                     run = run.id,
                     step = steps[0]
@@ -194,7 +190,7 @@ fn nothing_to_skip_error(run: &Run, target: &TaskSelector, level: FeatureLevel) 
         .current_steps()
         .into_iter()
         .find(|step| one_host && run.steps.get(step).is_some_and(|state| skips_whole_step(state, step, target)));
-    whole.map_or_else(|| no_matching_task_error(run, target, level), |step| host_not_skippable_error(run, &step, level))
+    whole.map_or_else(|| no_matching_task_error(run, target, level), |step| host_not_skippable_error(run, &step))
 }
 
 /// Returns whether skipping `target` would skip an approval step, whether or not the request names that step. Skipping
@@ -223,20 +219,6 @@ fn skips_work(
     run.current_steps().iter().chain(&target.step).any(is_skipped)
 }
 
-/// Returns whether a request to skip one host would in fact skip the step on all hosts. Clusters that still use the
-/// oldest behaviour (feature level 1) do that. The coordinator must reject such a request before writing it to the Raft
-/// log.
-pub fn skips_all_hosts(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> bool {
-    let Some(run) =
-        state.runs.get(id).filter(|_| target.host.is_some() && !state.level.has(GatedClusterFeature::SkipOneHost))
-    else {
-        return false;
-    };
-    run.current_steps()
-        .iter()
-        .any(|step| run.steps.get(step).is_some_and(|state| skips_whole_step(state, step, target)))
-}
-
 /// Finishes an unstarted step once its last host is skipped, so that the step does not wait for its maintenance window
 /// or evaluate its parameters.
 fn finish_if_all_skipped(run: &mut Run, step: &StepId, reason: &str, context: &LogApplyContext<'_>) {
@@ -262,32 +244,17 @@ fn skips_whole_step(state: &StepState, step: &StepId, target: &TaskSelector) -> 
 
 /// Builds the error for `baton skip --host` when the step cannot be skipped on that host: the step does not include the
 /// host, or does not run on hosts at all.
-fn host_not_skippable_error(run: &Run, step: &StepId, level: FeatureLevel) -> Fault {
+fn host_not_skippable_error(run: &Run, step: &StepId) -> Fault {
     let hosts: Vec<&str> =
         run.steps.get(step).into_iter().flat_map(|state| &state.tasks).map(|task| task.host.as_str()).collect();
     let (message, remedy) = match hosts.as_slice() {
         [] => (
-            text!(
-                level,
-                step_has_no_hosts,
-                "cannot skip step {step} of {run} on one host: it does not run on hosts.",
-                step,
-                run = run.id
-            ),
-            text!(
-                level,
-                step_has_no_hosts_remedy,
-                "Omit --host to skip the whole step: \"baton skip {run} {step} --reason …\".",
-                step,
-                run = run.id
-            ),
+            format!("cannot skip step {step} of {run} on one host: it does not run on hosts.", run = run.id),
+            format!("Omit --host to skip the whole step: \"baton skip {run} {step} --reason …\".", run = run.id),
         ),
         hosts => (
-            text!(
-                level,
-                nothing_to_skip_on_host,
+            format!(
                 "step {step} of {run} has nothing to skip on that host; it runs on {hosts}.",
-                step,
                 run = run.id,
                 hosts = hosts.join(", ")
             ),
@@ -299,15 +266,10 @@ fn host_not_skippable_error(run: &Run, step: &StepId, level: FeatureLevel) -> Fa
 
 /// Builds the error for an attempt to skip the step that moves the primary role. Skipping that step would let the run
 /// continue as if the role had moved.
-fn transfer_not_skippable_error(run: &Run, level: FeatureLevel) -> Fault {
+fn transfer_not_skippable_error(run: &Run) -> Fault {
     Fault::new(
         btn::TRANSFER_NOT_SKIPPABLE,
         format!("the transfer of the role cannot be skipped in {}.", run.id),
-        text!(
-            level,
-            transfer_not_skippable_remedy,
-            "Run \"baton retry {run}\" or \"baton abort {run} --reason …\".",
-            run = run.id
-        ),
+        format!("Run \"baton retry {run}\" or \"baton abort {run} --reason …\".", run = run.id),
     )
 }

@@ -17,8 +17,8 @@ use baton_model::{
 
 use crate::{
     command::ProposalResult,
-    level::{FeatureLevel, GatedClusterFeature},
-    progress, released_text,
+    level::GatedClusterFeature,
+    progress,
     state::{
         DrillRun, Gate, MemberUnavailability, ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus,
         run::{GroupStateBeforeRun, is_undo},
@@ -56,7 +56,7 @@ pub(super) fn check_start(
 ) -> Result<(), Fault> {
     let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
     if let Some(open) = group.open_run.as_ref().filter(|_| !super::repair::can_preempt(state, context, plan, options)) {
-        return Err(group_busy(&plan.group, open, state.level));
+        return Err(group_busy(&plan.group, open));
     }
     let remedy = format!("Run \"baton plan {} {}\" again and start what it shows.", plan.group, plan.runbook);
     let stale = |reason: String| {
@@ -66,9 +66,7 @@ pub(super) fn check_start(
         return stale(format!("its digest is {}, the one shown was {}", plan.digest().short(), digest.short()));
     }
     if plan.epoch != group.epoch || plan.old != group.primary {
-        return stale(text!(
-            context.level,
-            plan_epoch_changed,
+        return stale(format!(
             "it was made for primary {old} in epoch {old_epoch}, but {primary} is primary in epoch {epoch}",
             old = plan.old,
             old_epoch = plan.epoch,
@@ -77,9 +75,7 @@ pub(super) fn check_start(
         ));
     }
     if plan.group_revision != group.revision {
-        return stale(text!(
-            context.level,
-            plan_revision_changed,
+        return stale(format!(
             "it was made for revision {old} of group {group}, but the current revision is {current}",
             old = plan.group_revision,
             group = plan.group,
@@ -89,9 +85,7 @@ pub(super) fn check_start(
     match group.definition.runbooks.get(&plan.runbook).map(|source| source.digest()) {
         Some(now) if now == plan.runbook_digest => {}
         Some(now) => {
-            return stale(text!(
-                context.level,
-                plan_runbook_changed,
+            return stale(format!(
                 "runbook {runbook} has changed (digest {old}, now {current})",
                 runbook = plan.runbook,
                 old = plan.runbook_digest.short(),
@@ -103,9 +97,9 @@ pub(super) fn check_start(
         None if state.level.has(GatedClusterFeature::RunFollowUp) && plan.runbook.as_str() == CATCH_UP => {}
         None => return stale(format!("group {} no longer has a runbook {}", plan.group, plan.runbook)),
     }
-    check_well_formed(plan, context.level)?;
+    check_well_formed(plan)?;
     if plan.loses_data {
-        check_data_loss_accepted(plan, options.acceptance.map(|acceptance| acceptance.typed.as_str()), context.level)?;
+        check_data_loss_accepted(plan, options.acceptance.map(|acceptance| acceptance.typed.as_str()))?;
     }
     if plan.transfer_stage().is_some() {
         check_transfer_allowed(state, plan)?;
@@ -200,10 +194,7 @@ pub(super) fn begin(
         run.record_event(context.author, format!("supersedes {superseded}"));
     }
     if let Some(cause) = run.cause.clone() {
-        run.record_event(
-            context.author,
-            text!(context.level, started_automatically, "started automatically: {cause}", cause),
-        );
+        run.record_event(context.author, format!("started automatically: {cause}"));
     }
     for (guard, why) in plan.overrides.iter().filter(|_| state.level.has(GatedClusterFeature::DetailedHistory)) {
         run.record_event(context.author, format!("override of {guard}: {why}"));
@@ -219,7 +210,7 @@ pub(super) fn begin(
             true => "the loss of data is within automatic.max_data_loss".to_owned(),
             false => format!("accepted the loss of data by typing {typed:?}"),
         };
-        let summary = released_text::data_loss_summary(&estimate, context.level);
+        let summary = estimate.verdict();
         run.record_event(context.author, format!("{consent}: {summary}"));
     }
     progress::advance(state, &mut run, context.author, context.index);
@@ -262,27 +253,20 @@ pub(super) fn automatic_blocking_run<'s>(state: &'s ReplicatedState, plan: &Exec
 
 fn find_blocker(state: &ReplicatedState, plan: &ExecutionPlan, blocking_run: Option<&Run>) -> Option<Fault> {
     let group = state.groups.get(&plan.group)?;
-    let busy = blocking_run.map(|open| group_busy(&plan.group, &open.id, state.level));
-    confirm_primary::unconfirmed_primary_error(&plan.group, group, state.level)
+    let busy = blocking_run.map(|open| group_busy(&plan.group, &open.id));
+    confirm_primary::unconfirmed_primary_error(&plan.group, group)
         .or_else(|| confirm_primary::blocked_by_other_group(state, plan))
         .or(busy)
         .or_else(|| plan.transfer_stage().and_then(|_| check_transfer_allowed(state, plan).err()))
 }
 
 /// Checks that the operator accepted possible data loss by typing the group's name.
-pub fn check_data_loss_accepted(plan: &ExecutionPlan, typed: Option<&str>, level: FeatureLevel) -> Result<(), Fault> {
-    let remedy = text!(
-        level,
-        accept_data_loss_remedy,
-        "Review the data-loss estimate, then pass --accept-data-loss={group}.",
-        group = plan.group
-    );
+pub fn check_data_loss_accepted(plan: &ExecutionPlan, typed: Option<&str>) -> Result<(), Fault> {
+    let remedy = format!("Review the data-loss estimate, then pass --accept-data-loss={group}.", group = plan.group);
     match typed {
         None => Err(Fault::new(
             btn::LOSS_NOT_ACCEPTED,
-            text!(
-                level,
-                data_loss_not_accepted,
+            format!(
                 "runbook {runbook} of {group} can lose data, and the loss has not been accepted.",
                 runbook = plan.runbook,
                 group = plan.group
@@ -300,7 +284,7 @@ pub fn check_data_loss_accepted(plan: &ExecutionPlan, typed: Option<&str>, level
 
 /// Rejects plans that the engine cannot execute, because steps would share state or the run would never finish. The
 /// planner never produces them.
-fn check_well_formed(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fault> {
+fn check_well_formed(plan: &ExecutionPlan) -> Result<(), Fault> {
     let reject = |reason: String| {
         Err(Fault::new(
             btn::INVALID_PLAN,
@@ -316,16 +300,14 @@ fn check_well_formed(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fa
                 return reject(format!("two steps are called {}", step.id));
             }
             if step.parallel == Some(0) {
-                return reject(text!(level, parallel_is_zero, "step {step} has \"parallel: 0\"", step = step.id));
+                return reject(format!("step {step} has \"parallel: 0\"", step = step.id));
             }
             match &step.work {
                 StepOperation::Act { tasks } => {
                     let mut hosts = BTreeSet::new();
                     let losing = tasks.iter().chain(&step.undo).find(|task| task.spec().needs_forced_run());
                     if let Some(task) = losing.filter(|_| plan.kind != RunbookKind::Forced) {
-                        return reject(text!(
-                            level,
-                            action_needs_forced_run,
+                        return reject(format!(
                             "step {step} uses {action}, which requires a forced run",
                             step = step.id,
                             action = task.action
@@ -423,27 +405,13 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
                 return Err(Fault::new(
                     btn::MEMBER_DETACHED,
                     match because.as_str() {
-                        "" => text!(
-                            state.level,
-                            member_detached,
-                            "{member} has been detached since {by} moved the role away from it, and has not rejoined.",
-                            member,
-                            by
+                        "" => format!(
+                            "{member} has been detached since {by} moved the role away from it, and has not rejoined."
                         ),
-                        because => text!(
-                            state.level,
-                            member_detached_because,
-                            "{member} has been detached since {by} and has not rejoined: {because}.",
-                            because,
-                            member,
-                            by
-                        ),
+                        because => format!("{member} has been detached since {by} and has not rejoined: {because}."),
                     },
-                    text!(
-                        state.level,
-                        member_detached_remedy,
+                    format!(
                         "Run its rejoin runbook, or declare it lost with \"baton lost {group} {member} --reason …\".",
-                        member,
                         group = plan.group
                     ),
                 ));

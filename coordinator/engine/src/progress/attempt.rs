@@ -3,7 +3,6 @@
 //! An agent rejects a task whose fencing index is lower than one it has seen, so the index must never decrease. All
 //! code that starts or cancels a task therefore goes through this module.
 
-use crate::level::FeatureLevel;
 use std::collections::BTreeSet;
 
 use baton_model::{
@@ -26,7 +25,7 @@ pub(super) fn can_retry(step: &PlanStep, task: &TaskState) -> bool {
 }
 
 /// Applies the step's `retry` setting: a task that definitely failed gets another attempt.
-pub(super) fn retry_failed(run: &mut Run, step: &PlanStep, author: &ChangeAuthor, index: u64, level: FeatureLevel) {
+pub(super) fn retry_failed(run: &mut Run, step: &PlanStep, author: &ChangeAuthor, index: u64) {
     let retry_hosts: BTreeSet<HostName> = run.steps.get(&step.id).map_or(BTreeSet::new(), |state| {
         state.tasks.iter().filter(|task| can_retry(step, task)).map(|task| task.host.clone()).collect()
     });
@@ -34,14 +33,7 @@ pub(super) fn retry_failed(run: &mut Run, step: &PlanStep, author: &ChangeAuthor
     for host in retry_hosts {
         run.record_event(
             author,
-            text!(
-                level,
-                step_retry,
-                "retrying step {step} on {host} in {delay}",
-                host,
-                step = step.id,
-                delay = step.retry.delay
-            ),
+            format!("retrying step {step} on {host} in {delay}", step = step.id, delay = step.retry.delay),
         );
     }
 }

@@ -46,13 +46,7 @@ pub fn pending_gate_decision(state: &ReplicatedState, run: &Run) -> Option<GateD
     })
 }
 
-pub(crate) fn apply_gate_decision(
-    state: &ReplicatedState,
-    run: &mut Run,
-    decision: GateDecision,
-    author: &ChangeAuthor,
-    index: u64,
-) {
+pub(crate) fn apply_gate_decision(run: &mut Run, decision: GateDecision, author: &ChangeAuthor, index: u64) {
     let Some(position) = run.current_gate_index() else { return };
     match decision {
         GateDecision::Open => drop(run.gates.remove(position)),
@@ -61,7 +55,7 @@ pub(crate) fn apply_gate_decision(
             run.record_event(author, format!("cannot continue: {reason}"));
             run.gates[position].blocked = Some(reason);
         }
-        GateDecision::RollBack(cause) => rollback::begin(run, cause, author, index, state.level),
+        GateDecision::RollBack(cause) => rollback::begin(run, cause, author, index),
     }
 }
 

@@ -13,7 +13,6 @@ use serde_json::Value;
 use super::scope;
 use crate::{
     level::{FeatureLevel, GatedClusterFeature},
-    released_text,
     state::{DETACH_REASON_BYTES_MAX, Run},
 };
 
@@ -65,7 +64,7 @@ pub(super) fn render_detach_reason(
         return Ok(normalize_text(&message.unwrap_or_else(|_| sentence.text.clone())));
     }
     let rendered = expression::render(&Value::String(sentence.text.clone()), &scope, &BTreeSet::new())
-        .map_err(|error| format!("because: {}", released_text::expression_error(&error, level)))?;
+        .map_err(|error| format!("because: {error}"))?;
     Ok(match rendered.value {
         Value::String(text) => normalize_text(&text),
         other => normalize_text(&other.to_string()),

@@ -13,7 +13,7 @@ use baton_model::{
 use serde_json::Value;
 
 use crate::{
-    level::{FeatureLevel, GatedClusterFeature},
+    level::GatedClusterFeature,
     state::{FACTS_MAX, ReplicatedState, Run, STEP_RESULT_BYTES_MAX, StepState, run::StepStatus},
 };
 
@@ -29,9 +29,10 @@ pub(super) fn store_result(state: &mut ReplicatedState, run: &mut Run, step: &Pl
     let result = proof.or_else(|| collect_results(step_state));
     let stored = match (&step.keep, &result) {
         // A skipped step has no result, so the value stored by an earlier run is kept.
-        (None, _) | (_, None) => check_size(result.as_ref(), state.level),
-        (Some(name), Some(value)) => check_size(Some(value), state.level)
-            .and_then(|()| store_fact(state, &run.plan.group, name, value, step_state)),
+        (None, _) | (_, None) => check_size(result.as_ref()),
+        (Some(name), Some(value)) => {
+            check_size(Some(value)).and_then(|()| store_fact(state, &run.plan.group, name, value, step_state))
+        }
     };
     if let Err(reason) = stored {
         step_state.verdict = StepStatus::Failed { why: reason };
@@ -71,18 +72,12 @@ fn collect_results(step: &StepState) -> Option<Value> {
     }
 }
 
-fn check_size(result: Option<&Value>, level: FeatureLevel) -> Result<(), String> {
+fn check_size(result: Option<&Value>) -> Result<(), String> {
     let bytes = result.map_or(0, |value| value.to_string().len());
     if bytes <= STEP_RESULT_BYTES_MAX {
         return Ok(());
     }
-    Err(text!(
-        level,
-        result_too_large,
-        "the results of its hosts total {bytes} bytes, which exceeds the limit of {STEP_RESULT_BYTES_MAX}",
-        bytes,
-        STEP_RESULT_BYTES_MAX
-    ))
+    Err(format!("the results of its hosts total {bytes} bytes, which exceeds the limit of {STEP_RESULT_BYTES_MAX}"))
 }
 
 /// Stores a value as a group fact: a step result that later runs can read.
@@ -96,13 +91,7 @@ fn store_fact(
     let Some(group) = state.groups.get_mut(group) else { return Ok(()) };
     let existing = group.facts.get(name);
     if existing.is_none() && group.facts.len() >= FACTS_MAX {
-        return Err(text!(
-            state.level,
-            too_many_facts,
-            "cannot store fact {name}: the group has reached the limit of {FACTS_MAX} facts",
-            FACTS_MAX,
-            name
-        ));
+        return Err(format!("cannot store fact {name}: the group has reached the limit of {FACTS_MAX} facts"));
     }
     let value = match existing {
         Some(existing) if state.level.has(GatedClusterFeature::KeepKnownValues) => {
@@ -110,7 +99,7 @@ fn store_fact(
             if value == *existing {
                 return Ok(());
             }
-            check_size(Some(&value), state.level)?;
+            check_size(Some(&value))?;
             value
         }
         _ => result.clone(),

@@ -49,9 +49,7 @@ pub(super) fn transfer(
     let is_current_epoch = group.epoch == run.plan.epoch || run.id.number < group.last_run;
     if !is_current_epoch || group.primary != run.plan.old {
         return StepStatus::Failed {
-            why: text!(
-                state.level,
-                role_moved_since_plan,
+            why: format!(
                 "the role has moved since the plan was made: {primary} is primary in epoch {epoch}, but the \
                  plan expects {old} in epoch {old_epoch}",
                 primary = group.primary,
@@ -73,13 +71,8 @@ pub(super) fn transfer(
         // because it had a step to rejoin the member, but that step was skipped. So do not move the primary role, not
         // even to a different member.
         if !run.plan.overrides.contains_key("detached") && (group.definition.replication.is_none() || *member == new) {
-            let why = text!(
-                state.level,
-                rejoin_skipped,
-                "{member} has been detached since {by} and has not rejoined: its rejoin step was skipped",
-                member,
-                by
-            );
+            let why =
+                format!("{member} has been detached since {by} and has not rejoined: its rejoin step was skipped");
             return StepStatus::Failed { why };
         }
     }
@@ -150,25 +143,14 @@ pub(super) fn restore_statuses(state: &mut ReplicatedState, run: &mut Run, autho
             }
         };
         group.revision += 1;
-        run.record_event(
-            author,
-            text!(
-                state.level,
-                member_restored,
-                "{member} is {restored} again because the role did not move",
-                member,
-                restored
-            ),
-        );
+        run.record_event(author, format!("{member} is {restored} again because the role did not move"));
     }
     if let Some(limited) = limited
         && group.automatic.limited.is_none()
     {
         run.record_event(
             author,
-            text!(
-                state.level,
-                disarmed_again,
+            format!(
                 "automatic failover is disarmed again (since {run}) because the role did not move",
                 run = limited.by
             ),
@@ -217,9 +199,7 @@ pub(super) fn detach(
         return StepStatus::Failed { why: format!("group {} is gone", run.plan.group) };
     };
     if *member == group.primary || !group.definition.members.contains(member) {
-        return StepStatus::Failed {
-            why: text!(state.level, cannot_detach, "cannot detach {member}: it is the primary or not a member", member),
-        };
+        return StepStatus::Failed { why: format!("cannot detach {member}: it is the primary or not a member") };
     }
     if let Some(MemberUnavailability::Lost { why, .. }) = group.standings.get(member) {
         return StepStatus::Done { note: format!("{member} was declared lost before: {why}"), by: None };
@@ -243,19 +223,13 @@ pub(super) fn rearm(state: &mut ReplicatedState, run: &mut Run, author: &ChangeA
     };
     let note = match group.automatic.limited.take() {
         Some(limited) => {
-            let note = text!(
-                state.level,
-                rearmed_by_step,
-                "automatic failover rearmed (disarmed since {run})",
-                run = limited.by
-            );
+            let note = format!("automatic failover rearmed (disarmed since {run})", run = limited.by);
             run.before.limited = remembers.then_some(limited);
             note
         }
         // Do not claim in this message that a failover is now possible. Automatic failover is enabled (armed), but a
         // member that has not rejoined can still block it.
-        None if level.has(GatedClusterFeature::AlreadyArmedNote) => "automatic failover was armed already".to_owned(),
-        None => released!(already_armed_before_level_5).to_owned(),
+        None => "automatic failover was armed already".to_owned(),
     };
     run.record_event(author, note.clone());
     StepStatus::Done { note, by: None }

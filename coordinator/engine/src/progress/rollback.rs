@@ -33,8 +33,8 @@ pub(super) fn is_automatic(run: &Run, steps: &[PlanStep], level: FeatureLevel) -
     !tasks.any(is_unknown) && blockers(run, level).into_iter().all(|blocker| rolls_back(blocker.step))
 }
 
-pub(crate) fn begin(run: &mut Run, cause: String, author: &ChangeAuthor, index: u64, level: FeatureLevel) {
-    let suffix = run.cancel_failback(level);
+pub(crate) fn begin(run: &mut Run, cause: String, author: &ChangeAuthor, index: u64) {
+    let suffix = run.cancel_failback();
     run.record_event(author, format!("rolling back: {cause}{suffix}"));
     fence_open_tasks(run, author.when, index);
     run.rollback_cause = Some(cause);

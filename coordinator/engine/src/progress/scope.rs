@@ -10,7 +10,6 @@ use baton_model::{
 
 use crate::{
     level::{FeatureLevel, GatedClusterFeature},
-    released_text,
     state::{Run, TaskState, TaskStatus},
 };
 
@@ -53,7 +52,7 @@ pub(super) fn resolve(run: &mut Run, step: &PlanStep, level: FeatureLevel) -> Re
     for planned in tasks.iter().filter(|task| task.deferred && !skipped_hosts.contains(&task.host)) {
         let params = renderer
             .render(&planned.params, &host_scope(run, &planned.host))
-            .map_err(|error| format!("on {}: {}", planned.host, released_text::expression_error(&error, level)))?;
+            .map_err(|error| format!("on {}: {error}", planned.host))?;
         rendered.push((&planned.host, params));
     }
     let Some(state) = run.steps.get_mut(&step.id) else { return Ok(()) };

@@ -102,8 +102,7 @@ pub(super) fn describe_leftovers(run: &Run, level: FeatureLevel) -> Option<Strin
         (!not_undone.is_empty()).then(|| format!("not undone: {}", join_truncated(not_undone, LISTED_ITEMS_MAX)));
     // Below feature level 4, the changes of steps that have no undo action were not reported.
     let remaining = changes_without_undo(run, level).filter(|_| level.has(GatedClusterFeature::PreciseUndo));
-    let remaining = remaining
-        .map(|remaining| text!(level, no_undo_action, "still in effect (no undo action): {remaining}", remaining));
+    let remaining = remaining.map(|remaining| format!("still in effect (no undo action): {remaining}"));
     [not_undone, remaining].into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
 }
 
@@ -173,12 +172,9 @@ fn describe_abort_after_transfer(state: &ReplicatedState, run: &Run, level: Feat
     // The primary differs from the run's target only if an operator confirmed another member as primary after disaster
     // recovery.
     if let Some(primary) = primary.filter(|primary| run.plan.new.as_ref() != Some(*primary)) {
-        return text!(
-            level,
-            other_primary_confirmed,
+        return format!(
             "{primary} is primary, which was not this run's target: check which of its steps must be \
-                 undone manually",
-            primary
+                 undone manually"
         );
     }
     let new = run.plan.new.as_ref().map_or("the target".to_owned(), ToString::to_string);
@@ -186,7 +182,7 @@ fn describe_abort_after_transfer(state: &ReplicatedState, run: &Run, level: Feat
         |step: &&PlanStep| run.steps.get(&step.id).is_some_and(|state| state.is_finished() && state.is_successful());
     let open = run.plan.steps().filter(|step| !is_done(step));
     let open: Vec<String> = open.map(|step| format!("step {} \"{}\"", step.id, run.name_of(step))).collect();
-    if !level.has(GatedClusterFeature::DetailedHistory) || open.is_empty() {
+    if open.is_empty() {
         return format!("the role has moved: {new} is primary; to go back, run a switchover to {}", run.plan.old);
     }
     if level.has(GatedClusterFeature::RecoveryChecks)
@@ -204,12 +200,9 @@ fn describe_abort_after_transfer(state: &ReplicatedState, run: &Run, level: Feat
             join_truncated(open, LISTED_ITEMS_MAX)
         );
     }
-    text!(
-        level,
-        steps_left_after_transfer,
+    format!(
         "the role has moved: {new} is primary. Steps not completed: {steps}. Complete them manually, \
                  even if you plan to switch back to {old}",
-        new,
         steps = join_truncated(open, LISTED_ITEMS_MAX),
         old = run.plan.old
     )

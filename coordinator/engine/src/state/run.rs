@@ -21,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{AutomaticFailoverLockout, DrillRun, MemberUnavailability};
-use crate::level::FeatureLevel;
 
 /// Maximum number of history events kept per run.
 pub const HISTORY_MAX: usize = 400;
@@ -390,13 +389,9 @@ impl Run {
 
     /// If this run is a failover drill, cancels its automatic failback. Called when the run halts, so that the operator
     /// decides when to fail back. Returns text to append to the run's history message.
-    pub(crate) fn cancel_failback(&mut self, level: FeatureLevel) -> String {
+    pub(crate) fn cancel_failback(&mut self) -> String {
         let had_failback = self.drill.as_mut().is_some_and(|drill| drill.back.take().is_some());
-        if had_failback {
-            text!(level, failback_cancelled, "; the automatic failback is cancelled")
-        } else {
-            String::new()
-        }
+        if had_failback { "; the automatic failback is cancelled".to_owned() } else { String::new() }
     }
 
     pub fn task(&self, id: &TaskId) -> Option<&TaskState> {

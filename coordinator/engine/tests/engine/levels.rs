@@ -1,12 +1,10 @@
 //! Tests the cluster's feature level: which features it enables, that older formats stay unchanged, and that an
 //! unsupported feature level is rejected.
 
-use std::{fs, path::PathBuf};
-
 use baton_engine::{
     codec::{self, StateCodecError},
     command::{LogCommand, Proposal, ProposalResult},
-    level::{self, FeatureLevel},
+    level::FeatureLevel,
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
@@ -16,50 +14,6 @@ use baton_model::{
 
 use crate::fixture::{EngineFixture, code, name, operator, transfer};
 use crate::golden::assert_golden;
-
-/// The golden files that use features added after the first release, grouped by the feature level that they require.
-const NEWER: [(FeatureLevel, &[&str]); 4] = [
-    (FeatureLevel(2), &["raise_level.json", "state_level.json"]),
-    (
-        FeatureLevel(3),
-        &[
-            "define_group_as_before.json",
-            "record_holding_heard.json",
-            "doubt_holding.json",
-            "reopen_lease.json",
-            "forget_lease.json",
-            "state_doubted.json",
-        ],
-    ),
-    (
-        FeatureLevel(5),
-        &[
-            "change_members.json",
-            "revoke.json",
-            "state_audit.json",
-            "define_access.json",
-            "state_access.json",
-            "define_notices.json",
-            "note_matters.json",
-            "record_told.json",
-            "state_notices.json",
-            "record_readiness.json",
-            "state_ready.json",
-            "begin_anew.json",
-            "confirm_primary.json",
-            "record_serving.json",
-            "state_ended.json",
-            "book_run.json",
-            "miss_booking.json",
-            "unbook.json",
-            "start_booked.json",
-            "state_booking.json",
-            "book_drill.json",
-            "put_off_drill.json",
-        ],
-    ),
-    (FeatureLevel(7), &["dispute_group.json"]),
-];
 
 fn proposal(fixture: &EngineFixture, level: FeatureLevel) -> Proposal {
     let author = ChangeAuthor {
@@ -171,8 +125,7 @@ fn revocation_cutoff_is_the_later_of_now_and_the_last_replacement() {
     fixture.now = past.plus(TimeSpan::from_secs(60));
     for (until, cutoff) in [(past, fixture.now), (future, future)] {
         let command = LogCommand::Revoke { identity: "agent/db1".to_owned(), id: None, replaced_until: Some(until) };
-        let revoking = Proposal { command: command.clone(), ..proposal(&fixture, FeatureLevel::FIRST) };
-        assert_eq!(level::required_for_proposal(&revoking), FeatureLevel(8));
+
         assert_eq!(fixture.propose(command), ProposalResult::Done);
         assert_eq!(fixture.state.revoked["agent/db1"], cutoff);
     }
@@ -188,26 +141,4 @@ fn unsupported_feature_level_is_rejected_on_decode() {
     assert_eq!(codec::decode_proposal(&codec::encode_proposal(&proposal(&fixture, found))), Err(expected.clone()));
     fixture.state.level = found;
     assert_eq!(codec::decode_state(&codec::encode_state(&fixture.state)), Err(expected));
-}
-
-#[test]
-fn golden_files_require_their_expected_feature_level() {
-    let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
-    let mut count = 0;
-    for file in fs::read_dir(directory).expect("golden files") {
-        let path = file.expect("a file").path();
-        let name = path.file_name().expect("a name").to_string_lossy().into_owned();
-        if path.is_dir() {
-            continue;
-        }
-        let bytes = fs::read(&path).expect("the golden file is readable");
-        let needed = match name.starts_with("state") {
-            true => level::required_for_state(&codec::decode_state(&bytes).expect(&name)),
-            false => level::required_for_proposal(&codec::decode_proposal(&bytes).expect(&name)),
-        };
-        let introduced_in = NEWER.iter().find(|(_, files)| files.contains(&name.as_str()));
-        assert_eq!(needed, introduced_in.map_or(FeatureLevel::FIRST, |(level, _)| *level), "{name}");
-        count += 1;
-    }
-    assert!(count > 30, "only {count}");
 }

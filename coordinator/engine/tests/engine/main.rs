@@ -18,7 +18,7 @@ mod many_hosts;
 mod connection_checks;
 mod random;
 mod readiness;
-mod released_text;
+mod replay;
 mod repairs;
 mod rollback;
 mod synchronous_set;

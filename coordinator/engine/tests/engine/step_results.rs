@@ -1,7 +1,6 @@
 //! Tests step results: which later steps see them, and how long the group stores them.
 
 use baton_engine::{
-    apply::skips_all_hosts,
     command::{LogCommand, ProposalResult},
     level::FeatureLevel,
     state::STEP_RESULT_BYTES_MAX,
@@ -233,10 +232,7 @@ fn skipping_one_host_skips_whole_step_below_feature_level_2() {
     finds.register = Some("found".to_owned());
     let run = fixture.start(vec![vec![finds], vec![without_a_value_on_h1("2")], vec![action_step("3", &["h3"])]]);
     fixture.report_data(&run, "1@h3#1", Changed, json!({ "ports": { "h2": 5432 } }));
-    // In an older cluster (below feature level 2), skipping h1 would skip the step on every host. `skips_all_hosts`
-    // must detect this, so that the coordinator can reject the request before it reaches the Raft log.
-    let all = |host| skips_all_hosts(&fixture.state, &run, &EngineFixture::target(Some("2"), host));
-    assert!(all(Some("h1")) && !all(None));
+
     assert_eq!(fixture.skip(&run, Some("2"), Some("h1")), ProposalResult::Done);
     assert_eq!(fixture.orders(), "3@h3#1");
 }

@@ -158,7 +158,11 @@ fn file(level: FeatureLevel) -> PathBuf {
 
 /// Returns the last released feature level and its schema paths.
 fn released() -> (FeatureLevel, BTreeSet<String>) {
-    let level = (1..).map(FeatureLevel).take_while(|level| file(*level).exists()).last().expect("a vocabulary");
+    let level = (FeatureLevel::OLDEST_LIVE.0..)
+        .map(FeatureLevel)
+        .take_while(|level| file(*level).exists())
+        .last()
+        .expect("a vocabulary");
     let text = fs::read_to_string(file(level)).expect("the field list is readable");
     (level, text.lines().map(str::to_owned).collect())
 }
@@ -199,8 +203,6 @@ fn feature_level_table_lists_only_existing_fields_and_levels() {
     let current = current_paths();
     for (level, path) in FEATURES_BY_LEVEL {
         assert!(current.iter().any(|entry| covers(path, entry)), "nothing is at {path}");
-        assert!(*level > FeatureLevel::FIRST && *level <= FeatureLevel::SUPPORTED, "{path} is of level {level}");
+        assert!(*level > FeatureLevel::OLDEST_LIVE && *level <= FeatureLevel::SUPPORTED, "{path} is of level {level}");
     }
-    // The test does not require an entry in `FEATURES_BY_LEVEL` for every level. Some levels add no field, and only
-    // change the group file syntax or the behaviour of `apply`.
 }

@@ -16,7 +16,7 @@ use super::{
 const ENTRY_KEYS: [&str; 3] = ["summary", "earlier_versions_unsafe", "after_upgrade"];
 const COPY_PREFIX: &str = " (copy of ";
 
-/// A product's name and version, written as `postgresql@1`.
+/// A product's name and version, written as `postgresql@3`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProductVersion {
     pub name: String,
@@ -45,7 +45,7 @@ pub struct ProductLabel {
 }
 
 impl ProductLabel {
-    /// Parses a value such as `ours@3 (copy of postgresql@1), pgbouncer@1`. The key is free text in a plain group file,
+    /// Parses a value such as `ours@3 (copy of postgresql@3), pgbouncer@1`. The key is free text in a plain group file,
     /// so anything without a version is skipped.
     pub fn parse_all(text: &str) -> Vec<Self> {
         let parse = |item: &str| {
@@ -112,7 +112,7 @@ impl ProductHistory {
             let text = tree::text_of(node, "\"copy_of\"")?;
             ProductVersion::parse(text).ok_or_else(|| {
                 let message = format!("\"copy_of\" must be a product with its version, not {text:?}");
-                error(node.at, btn::WRONG_VALUE, message, "write it as postgresql@1")
+                error(node.at, btn::WRONG_VALUE, message, "write it as postgresql@3")
             })
         });
         let entries = tree::entries_of(manifest, "changelog")?.iter().map(|entry| read_entry(entry, version));

@@ -96,7 +96,7 @@ pub fn group_editor_schema(products: &[Value]) -> Value {
         properties[key] = runbook["properties"][key].clone();
     }
     properties["use"] = json!({
-        "description": "A product such as postgresql@1, a directory such as ./ours, or a list of them.",
+        "description": "A product such as postgresql@3, a directory such as ./ours, or a list of them.",
         "anyOf": [{ "type": "string" }, { "type": "array", "items": { "type": "string" }, "minItems": 1 }],
     });
     let hooks: Map<String, Value> = HOOK_POINTS.iter().map(|(name, _)| ((*name).to_owned(), step_list())).collect();

@@ -99,7 +99,7 @@ pub fn expand(
     }
     for (file, owner, directory) in of_products.into_iter().chain([(site.clone(), SITE_OWNER, beside_site)]) {
         let scope = outer.for_file(&file)?;
-        hooks.add(&file, &scope, owner, inputs.level)?;
+        hooks.add(&file, &scope, owner)?;
         parts.push(GroupDefinitionSource { definition: expand_definition(&file, &site, &scope)?, scope, directory });
     }
     let used_at = site.get("use").map_or(site.at, |used| used.at);

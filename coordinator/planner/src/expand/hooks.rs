@@ -16,9 +16,6 @@ use super::{
 /// The owner name for hooks that are defined in the user's group file and not in a product.
 pub const SITE_OWNER: &str = "site";
 
-/// The feature level from which coordinators know the step key `independent`.
-const INDEPENDENT_LEVEL: u32 = 8;
-
 /// A point in a runbook at which hook steps run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HookPoint {
@@ -60,7 +57,7 @@ impl HookSteps {
     /// hooks before them. So the service that is started last is stopped first.
     ///
     /// `owner` is used as a prefix for the names under which the steps save their results.
-    pub fn add(&mut self, file: &YamlNode, scope: &FileScope, owner: &str, level: u32) -> ExpandResult<()> {
+    pub fn add(&mut self, file: &YamlNode, scope: &FileScope, owner: &str) -> ExpandResult<()> {
         let Some(hooks) = file.get("hooks") else { return Ok(()) };
         let (mut own, mut budget) = (BTreeMap::<HookPoint, Vec<HookStep>>::new(), ExpansionSizeBudget::default());
         for hook in tree::entries_of(file, "hooks")? {
@@ -84,7 +81,7 @@ impl HookSteps {
                         registered.define(text, name.at, tree::string(name.at, format!("${{{prefix}{text}}}")))?;
                     }
                 }
-                hook.step = match point == HookPoint::AfterPromote && level >= INDEPENDENT_LEVEL {
+                hook.step = match point == HookPoint::AfterPromote {
                     true => map_step(&renamed, &|step| Ok(make_independent(step, owner)))?,
                     false => renamed,
                 };

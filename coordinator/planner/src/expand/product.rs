@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{
     ExpansionFileSources,
-    changelog::ProductHistory,
+    changelog::{ProductHistory, ProductVersion},
     group::EXPANSION_KEYS,
     manifest::{self, MANIFEST},
     settings::describe_settings,
@@ -46,7 +46,7 @@ const SITE_KEYS: [&str; 7] = ["group", "use", "primary", "members", "roles", "ho
 /// A product that is compiled into `baton`.
 #[derive(Debug, Clone, Copy)]
 pub struct BuiltInProduct {
-    /// The name and version, as in `postgresql@1`.
+    /// The name and version, as in `postgresql@3`.
     pub id: &'static str,
     /// Counts the changes within this version. See `deploy/products/revisions.txt`.
     pub revision: u32,
@@ -92,7 +92,7 @@ impl SourceDirectory {
 #[derive(Debug)]
 pub struct LoadedProduct {
     pub name: String,
-    /// The name and version, as in `postgresql@1`.
+    /// The name and version, as in `postgresql@3`.
     pub id: String,
     /// The parsed `product.yaml`.
     pub manifest: YamlNode,
@@ -185,6 +185,10 @@ fn find_built_in(written: &str, at: SourcePosition, built_in: &[BuiltInProduct])
         _ if written.contains(',') => {
             error(at, btn::WRONG_VALUE, "several products must be a list", format!("write use: [{written}]"))
         }
+        Some(_) if let Some(next) = built_in.iter().find(|product| is_successor(product.id, written)) => {
+            let remedy = format!("use {}: CHANGELOG.md has the steps; a stored group keeps working", next.id);
+            error(at, btn::UNKNOWN_NAME, format!("{written} is no longer built in"), remedy)
+        }
         Some(latest) if written.contains('@') => {
             let remedy = format!("upgrade baton, or use {}", latest.id);
             error(at, btn::UNKNOWN_NAME, format!("this baton does not have {written}"), remedy)
@@ -198,6 +202,11 @@ fn find_built_in(written: &str, at: SourcePosition, built_in: &[BuiltInProduct])
             unknown_name(at, btn::UNKNOWN_NAME, message, written, built_in.iter().map(|product| product.id))
         }
     })
+}
+
+fn is_successor(id: &str, earlier: &str) -> bool {
+    let versions = ProductVersion::parse(id).zip(ProductVersion::parse(earlier));
+    versions.is_some_and(|(own, earlier)| own.name == earlier.name && own.version > earlier.version)
 }
 
 /// Describes a built-in product's settings, runbooks, hooks and secrets, for `baton product show`.

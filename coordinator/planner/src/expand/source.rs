@@ -109,7 +109,7 @@ impl SourceFiles {
         (&self.files[(at.line >> LINE_BITS) as usize], at.line & ((1 << LINE_BITS) - 1))
     }
 
-    /// Formats a position as `postgresql@1/failover.yaml:31`.
+    /// Formats a position as `postgresql@3/failover.yaml:31`.
     pub fn label(&self, at: SourcePosition) -> String {
         let (file, line) = self.resolve(at);
         format!("{}:{line}", file.label)

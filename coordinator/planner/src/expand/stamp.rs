@@ -17,8 +17,7 @@ use super::{
 
 const REVISION_PREFIX: &str = "# Product revision: ";
 
-/// Returns the lines that follow the header. Revision 0 is left out, so that an unchanged product keeps the text that
-/// release cb1120f4 gave it. An expansion for an older cluster counts as revision 0, because it lacks the fixes that need
+/// Returns the lines that follow the header. Revision 0 is left out. An expansion for an older cluster counts as revision 0, because it lacks the fixes that need
 /// [`COMPLETE_EXPANSION_LEVEL`].
 pub(super) fn format_stamp(products: &[LoadedProduct], level: u32) -> String {
     let lines = products.iter().filter_map(|product| match product.directory {

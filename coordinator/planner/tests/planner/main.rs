@@ -23,7 +23,6 @@ mod genesys_framework;
 mod keys;
 mod data_loss;
 mod persistent_chat;
-mod postgresql;
 mod refusals;
 mod rules;
 mod shipped;

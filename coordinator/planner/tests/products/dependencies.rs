@@ -49,7 +49,7 @@ fn horizon_tenant_finds_provider_primary_without_input() {
 fn hook_can_read_only_declared_dependencies() {
     let expand = |name: &str| {
         let step = format!("{{ on: app, exec.run: {{ argv: [/bin/echo, '${{dependencies.{name}.name}}'] }} }}");
-        let more = "use: postgresql@1\nvars: { version: 15 }\ndepends_on: [billing]";
+        let more = "use: postgresql@2\nvars: { version: 15 }\ndepends_on: [billing]";
         expand(&[("orders.yaml", &format!("{SITE}{more}\nhooks: {{ after_promote: [{step}] }}\n"))])
     };
     expand("billing").unwrap_or_else(|errors| panic!("{errors}"));

@@ -26,7 +26,7 @@ fn outline(steps: &Value) -> Vec<String> {
 
 #[test]
 fn user_hooks_run_before_pgbouncer_pauses_and_after_it_resumes() {
-    let runbook = postgresql_runbook("[postgresql@1, pgbouncer@1]", "switchover");
+    let runbook = postgresql_runbook("[postgresql@2, pgbouncer@1]", "switchover");
     assert_eq!(
         outline(&runbook["prechecks"]),
         ["Check that", "Check that", "Read the", "Check that", "H precheck", "Check that"]
@@ -37,7 +37,7 @@ fn user_hooks_run_before_pgbouncer_pauses_and_after_it_resumes() {
 
 #[test]
 fn hook_results_do_not_overwrite_results_of_the_runbook() {
-    let steps = &postgresql_runbook("postgresql@1", "switchover")["steps"];
+    let steps = &postgresql_runbook("postgresql@2", "switchover")["steps"];
     assert_eq!([&steps[2]["register"], &steps[3]["register"]], ["site_hook_stopped", "stopped"]);
     assert_eq!(steps[9]["when"], "site_hook_stopped != null");
 }
@@ -45,7 +45,7 @@ fn hook_results_do_not_overwrite_results_of_the_runbook() {
 /// The `start` runbook includes the steps of the `after_promote` hook, but omits those of the `before_stop` hook.
 #[test]
 fn reference_to_result_of_omitted_hook_step_becomes_null() {
-    let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{}", HOOKS.replace("only: planned, ", ""));
+    let group = format!("{SITE}use: postgresql@2\nvars: {{ version: 15 }}\n{}", HOOKS.replace("only: planned, ", ""));
     let start = expanded_file(&expand(&[("orders.yaml", &group)]).expect("valid"), "start");
     let step = start["steps"].as_array().expect("steps").iter().find(|step| step["name"] == "H planned");
     assert_eq!(step.expect("the hook step")["when"], "null != null");
@@ -53,7 +53,7 @@ fn reference_to_result_of_omitted_hook_step_becomes_null() {
 
 #[test]
 fn forced_failover_continues_if_stop_hook_fails_but_not_fence_hook() {
-    let runbook = postgresql_runbook("postgresql@1", "force");
+    let runbook = postgresql_runbook("postgresql@2", "force");
     assert_eq!(
         outline(&runbook["steps"]),
         ["H stop", "Stop the", "H fence", "transfer", "Promote the", "H start", "Point the", "Archive the"]
@@ -66,7 +66,7 @@ fn forced_failover_continues_if_stop_hook_fails_but_not_fence_hook() {
 
 #[test]
 fn start_runbook_runs_hook_for_new_primary_on_current_primary() {
-    let steps = postgresql_runbook("postgresql@1", "start")["steps"].clone();
+    let steps = postgresql_runbook("postgresql@2", "start")["steps"].clone();
     let hooks: Vec<&Value> =
         steps.as_array().expect("steps").iter().filter(|step| step["name"].to_string().starts_with("\"H ")).collect();
     assert_eq!(
@@ -85,7 +85,7 @@ fn start_runbook_omits_promotion_hooks_that_target_only_old_primary() {
   after_promote:
     - { name: H add, on: [new.database, old.database], service.start: { name: ip } }
     - { name: H remove, on: old.database, unreachable: skip, service.stop: { name: ip } }";
-    let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{hooks}");
+    let group = format!("{SITE}use: postgresql@2\nvars: {{ version: 15 }}\n{hooks}");
     let start = expanded_file(&expand(&[("orders.yaml", &group)]).expect("valid"), "start");
     let hooks: Vec<String> = outline(&start["steps"]).into_iter().filter(|name| name.starts_with("H ")).collect();
     assert_eq!(hooks, ["H add"]);
@@ -129,7 +129,7 @@ fn hook_error_is_reported_once_in_the_group_file() {
         ("fence: [{ when: stopped != null, confirm: x }]", "11:19: BTN-0007 \"stopped\" is not defined in a hook"),
         ("fence: [{ only: planed, confirm: x }]", "11:19: BTN-0005 invalid value \"planed\" for \"only\""),
     ] {
-        let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\nhooks:\n  {hook}\n");
+        let group = format!("{SITE}use: postgresql@2\nvars: {{ version: 15 }}\nhooks:\n  {hook}\n");
         let errors = expand(&[("orders.yaml", &group)]).expect_err(hook);
         assert!(
             errors.starts_with(&format!("orders.yaml:{expected}")) && errors.lines().count() == 1,
@@ -140,7 +140,7 @@ fn hook_error_is_reported_once_in_the_group_file() {
 
 #[test]
 fn failover_skips_unreachable_application_hosts_after_promotion() {
-    let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{}", HOOKS.replace("only: planned, ", ""));
+    let group = format!("{SITE}use: postgresql@2\nvars: {{ version: 15 }}\n{}", HOOKS.replace("only: planned, ", ""));
     let expansion = expand(&[("orders.yaml", &group)]).expect("valid");
     let policy = |runbook: &str| {
         let steps = expanded_file(&expansion, runbook)["steps"].take();

@@ -9,7 +9,7 @@ const ROUTES: [&str; 3] = ["virtual-ip", "dns", "pgbouncer"];
 
 fn expand_group(vars: &str, rest: &str, level: u32) -> (Value, String) {
     let group = format!(
-        "{SITE}use: [dns@1, postgresql@1, virtual-ip@1, pgbouncer@1]
+        "{SITE}use: [dns@1, postgresql@2, virtual-ip@1, pgbouncer@1]
 vars: {{ version: 15, virtual_ip: 10.0.0.10/24, dns: {{ name: db.test, zone: test, server: 10.0.0.53 }}, {vars} }}
 {rest}"
     );
@@ -28,16 +28,6 @@ fn routes_get_repairs_only_in_a_group_that_has_repairs() {
         assert_eq!(plain["components"][route]["route"], runbook);
         assert!(healing["automatic"]["repairs"][&runbook].is_object(), "{route}");
     }
-}
-
-#[test]
-fn expansion_for_an_older_cluster_has_nothing_that_it_would_refuse() {
-    let (group, switchover) = expand_group("self_healing: true", "", 7);
-    let text = group.to_string() + &switchover;
-    for newer in ["restore-", "dns_record", "pgbouncer.route", "pgbouncer.pause", "pgbouncer.check"] {
-        assert!(!text.contains(newer), "{newer}");
-    }
-    assert!(switchover.contains("RESUME") && switchover.contains("dns.record"), "{switchover}");
 }
 
 #[test]

@@ -13,26 +13,18 @@ fn expand_with(products: &str, vars: &str, rest: &str) -> Result<ExpandedFiles, 
 }
 
 fn expand_healing(rest: &str) -> Result<ExpandedFiles, String> {
-    expand_with("postgresql@1", "self_healing: true", rest)
+    expand_with("postgresql@2", "self_healing: true", rest)
 }
 
 #[test]
-fn group_without_the_setting_has_no_replication_or_repairs() {
-    let expansion =
-        expand_with("postgresql@1", "", "automatic: { mode: on }").unwrap_or_else(|errors| panic!("{errors}"));
-    assert_eq!(expanded_file(&expansion, "").get("replication"), None);
-    assert!(expansion.files.iter().all(|(_, text)| !text.contains("replica.") && !text.contains("repairs")));
-}
-
-#[test]
-fn setting_adds_repairs_and_verified_promotions() {
+fn group_has_repairs_and_verified_promotions() {
     let expansion = expand_healing("automatic: { mode: on }").unwrap_or_else(|errors| panic!("{errors}"));
     let group = expanded_file(&expansion, "");
-    assert_eq!(group["replication"], json!({ "on": "database" }));
+    assert_eq!(group["replication"], json!({ "on": "database", "keep_synchronous": false }));
     for repair in ["start", "detach", "synchronous", "rearm", "rejoin"] {
         assert!(group["automatic"]["repairs"][repair]["when"].is_string(), "{repair}");
     }
-    for runbook in ["switchover", "switch-site", "patch", "failover", "start"] {
+    for runbook in ["switchover", "patch", "failover", "start"] {
         assert!(expanded_file(&expansion, runbook).to_string().contains("replica.promote"), "{runbook}");
     }
 }
@@ -88,7 +80,7 @@ fn unknown_host_or_cycle_in_replicate_from_is_a_warning() {
     let expand_cascade = |of_pg1: &str, of_pg2: &str| {
         let site = SITE.replace("10.0.0.11 }", &format!("10.0.0.11, vars: {{ replicate_from: '{of_pg1}' }} }}"));
         let site = site.replace("10.0.0.12 }", &format!("10.0.0.12, vars: {{ replicate_from: '{of_pg2}' }} }}"));
-        expand(&[("orders.yaml", &format!("{site}use: postgresql@1\nvars: {{ version: 15, self_healing: true }}\n"))])
+        expand(&[("orders.yaml", &format!("{site}use: postgresql@2\nvars: {{ version: 15, self_healing: true }}\n"))])
             .unwrap_or_else(|errors| panic!("{errors}"))
     };
     assert_eq!(expand_cascade("", "pg1").warnings, []);

@@ -60,7 +60,7 @@ fn undeclared_variable_is_accepted_if_user_hook_reads_it() {
 
 #[test]
 fn group_file_overrides_and_removes_parts_of_a_product() {
-    let rest = "use: postgresql@1\nvars: { version: 15 }\nautomatic: { mode: on }\ncomponents:\nrunbooks: { patch: null, return: ~, force: mine.yaml }";
+    let rest = "use: postgresql@2\nvars: { version: 15 }\nautomatic: { mode: on }\ncomponents:\nrunbooks: { patch: null, return: ~, force: mine.yaml }";
     let own = "runbook: mine\nkind: forced\nsteps: [role.transfer: {}]";
     let expansion = expand(&[("orders.yaml", &format!("{SITE}{rest}")), ("mine.yaml", own)]).expect("valid");
     let group = expanded_file(&expansion, "");
@@ -104,18 +104,19 @@ fn product_errors_report_their_position_in_the_group_file() {
         ("use: postgresql@9", "8:6: BTN-0007 this baton does not have postgresql@9"),
         (
             "use: postgres@1",
-            "8:6: BTN-0007 unknown product \"postgres@1\" (a directory starts with ./); did you mean \"postgresql@1\"?",
+            "8:6: BTN-0007 unknown product \"postgres@1\" (a directory starts with ./); did you mean \"postgresql@2\"?",
         ),
-        ("use: postgresql@1", "8:1: BTN-0004 the setting vars.version is required; it is the major version"),
-        ("uses: postgresql@1", "8:1: BTN-0003 unknown key \"uses\"; did you mean \"use\"?"),
-        ("use: [pgbouncer@1, postgresql@1]", "8:7: BTN-0009 pgbouncer@1 requires the product postgresql"),
+        ("use: postgresql@2", "8:1: BTN-0004 the setting vars.version is required; it is the major version"),
+        ("use: postgresql@1", "8:6: BTN-0007 postgresql@1 is no longer built in; use postgresql@2"),
+        ("uses: postgresql@2", "8:1: BTN-0003 unknown key \"uses\"; did you mean \"use\"?"),
+        ("use: [pgbouncer@1, postgresql@2]", "8:7: BTN-0009 pgbouncer@1 requires the product postgresql"),
         ("use: ./missing", "8:6: BTN-0007 cannot read missing/product.yaml"),
         (
-            "use: postgresql@1\nvars: { version: 15 }\nrunbooks: { pach: null }",
+            "use: postgresql@2\nvars: { version: 15 }\nrunbooks: { pach: null }",
             "10:13: BTN-0007 cannot remove \"pach\": no product defines it; did you mean \"patch\"?",
         ),
         ("use: postgresql@2\nvars:\n  version: 15\n  timing: quick", "11:11: BTN-"),
-        ("use: postgresql@1\nvars:\n  version: 15\n  port: 99999", "11:9: BTN-0014 "),
+        ("use: postgresql@2\nvars:\n  version: 15\n  port: 99999", "11:9: BTN-0014 "),
     ] {
         let errors = expand(&[("orders.yaml", &format!("{SITE}{rest}"))]).expect_err(rest);
         assert!(errors.lines().all(|error| error.starts_with("orders.yaml:")), "{errors}");
@@ -125,7 +126,7 @@ fn product_errors_report_their_position_in_the_group_file() {
 
 #[test]
 fn line_endings_and_directory_do_not_change_the_expanded_text() {
-    let group = format!("# A comment\n{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n");
+    let group = format!("# A comment\n{SITE}use: postgresql@2\nvars: {{ version: 15 }}\n");
     let texts = |path: &str, text: &str| -> Vec<String> {
         expand(&[(path, text)]).expect("valid").files.into_iter().map(|(_, text)| text).collect()
     };
@@ -138,7 +139,7 @@ fn line_endings_and_directory_do_not_change_the_expanded_text() {
 /// The product's steps read `local_server`, whose default is `server`.
 #[test]
 fn invalid_setting_is_reported_once_at_its_own_line() {
-    let group = format!("{SITE}use: postgresql@1\nvars:\n  version: 15\n  server: {{ dta: /srv/pg }}");
+    let group = format!("{SITE}use: postgresql@2\nvars:\n  version: 15\n  server: {{ dta: /srv/pg }}");
     let errors = expand(&[("orders.yaml", &group)]).expect_err("invalid");
     assert!(errors.starts_with("orders.yaml:11:11: ") && errors.lines().count() == 1, "{errors}");
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{SITE, expand, expanded_file};
 
 fn expand_site(site: &str, vars: &str) -> Result<ExpandedFiles, String> {
-    expand(&[("orders.yaml", &format!("{site}use: [postgresql@1, virtual-ip@1]\nvars: {{ version: 15, {vars} }}\n"))])
+    expand(&[("orders.yaml", &format!("{site}use: [postgresql@2, virtual-ip@1]\nvars: {{ version: 15, {vars} }}\n"))])
 }
 
 fn expand_valid(site: &str, vars: &str) -> ExpandedFiles {

@@ -2,7 +2,7 @@
 
 use baton_engine::{
     command::TaskSelector,
-    level::GatedClusterFeature,
+    level::FeatureLevel,
     state::{Group, ReplicatedState, Run, TaskStatus},
 };
 use baton_model::{
@@ -27,7 +27,7 @@ impl<'s> OpenMove<'s> {
     fn find(state: &'s ReplicatedState, id: &RunId) -> Option<Self> {
         let run = state.runs.get(id).filter(|run| run.plan.transfer_stage().is_some() && !run.phase.is_abort())?;
         // Below that level, an operator could not give the override that a refusal asks for.
-        let group = state.groups.get(&id.group).filter(|_| state.level.has(GatedClusterFeature::AdvanceConsent))?;
+        let group = state.groups.get(&id.group).filter(|_| state.level >= FeatureLevel(10))?;
         Some(Self { group, run })
     }
 

@@ -381,6 +381,17 @@ fn unreachable_primary_without_fence_needs_operators_word() {
 }
 
 #[test]
+fn failover_counts_as_ready_although_it_needs_operators_word() {
+    let group = stored(GROUP, &format!("runbook: failover\n{FAILOVER}"));
+    let cut_off = Situation { is_primary_reachable: false, ..USUAL };
+    let (_, mut decision) = cut_off.decide(&group, &"failover".parse().unwrap()).expect("a plan");
+    assert_eq!(decision.blockers.len(), 1);
+
+    decision.assume_primary_is_off();
+    assert_eq!(decision.first_blocker_or_unready_target(), None);
+}
+
+#[test]
 fn switchover_that_skips_its_primary_or_its_check_needs_consent() {
     let cut_off = Situation { is_primary_reachable: false, ..USUAL };
     let switchover = |unreachable: &str| {

@@ -7,7 +7,6 @@ use baton_encoding::join_truncated;
 use baton_engine::{
     apply::{check_replaceable, start_blocker},
     command::SiteMoveRun,
-    level::GatedClusterFeature,
     state::{DrillFailback, DrillRun, site_move::SITE_MOVE_GROUPS_MAX},
 };
 use baton_model::{
@@ -116,7 +115,7 @@ impl OperatorApi {
                     .then(|| format!("{} is already failing over to {new}", run.id));
             };
             // The run of a switchover may need the site that is lost.
-            if site.forced && !run.plan.is_failover() && replica.state.level.has(GatedClusterFeature::Supersession) {
+            if site.forced && !run.plan.is_failover() {
                 return None;
             }
             // A dependency that has reached the site on another member will not move to the planned one.

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use baton_engine::{
-    command::{LogCommand, SiteMoveStart},
-    level::FeatureLevel,
-};
+use baton_engine::command::{LogCommand, SiteMoveStart};
 use baton_model::{author::ChangeActor, outcome::Fault, time::Moment, view::site_blocked_error};
 use baton_proto::v1::{SitePlanRequest, SiteStartRequest};
 use baton_wire::fault::to_status;
@@ -28,8 +25,6 @@ use crate::{
     views,
 };
 
-const SCHEDULED_SITE_MOVES_LEVEL: FeatureLevel = FeatureLevel(8);
-
 impl SitePlan {
     fn into_switchover(self) -> Result<SiteMoveStart, Fault> {
         let Self { from, to, groups, blocked, .. } = self;
@@ -46,15 +41,12 @@ impl ScheduledSiteMovePlanner for OperatorApi {
 }
 
 impl OperatorApi {
-    pub(super) async fn check_schedule_options(&self, request: &SitePlanRequest) -> Result<(), Status> {
-        if request.at_unix_ms == 0 && request.drill_stay_ms.is_none() {
-            return Ok(());
-        }
-        if request.forced {
+    pub(super) fn check_schedule_options(request: &SitePlanRequest) -> Result<(), Status> {
+        if request.forced && (request.at_unix_ms != 0 || request.drill_stay_ms.is_some()) {
             let message = "a site's failover can neither be scheduled nor be a drill.";
             return Err(error_status(btn::NOT_SCHEDULABLE, message, "Use a switchover."));
         }
-        self.proposer.require_level(SCHEDULED_SITE_MOVES_LEVEL).await.map_err(status_of)
+        Ok(())
     }
 
     /// What would block the failback of a drill also blocks its start. The scheduler checks one that starts later.
@@ -78,7 +70,7 @@ impl OperatorApi {
         request: &SiteStartRequest,
     ) -> Result<Bytes, Status> {
         if !self.is_already_done(actor, &request.request_id) {
-            self.check_schedule_options(plan_request).await?;
+            Self::check_schedule_options(plan_request)?;
             let site =
                 blocking::run_now(|| self.plan_site_move(actor, plan_request)).map_err(|fault| to_status(&fault))?;
             let mut inputs = BTreeMap::new();

@@ -11,6 +11,7 @@ use std::{
 use baton_engine::{
     command::{DefinitionSource, GroupDefinition, GroupLeaseSettings},
     due::{self, PendingTaskOrder},
+    level::FeatureLevel,
     state::{TaskState, TaskStatus},
 };
 use baton_log::{RaftNode, RaftOptions, StorageOptions};
@@ -59,7 +60,6 @@ impl FencingFixture {
         log.initialize([(1, node)].into()).await.expect("a cluster");
         log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
         let proposer = RaftProposer::standalone(log.clone(), "c1");
-        proposer.require_level(FeatureLevel(3)).await.expect("no coordinator runs an older version");
         let fixture = Self { log, proposer, clock: ManualClock::default(), _directory: directory };
         fixture.define(Some(LEASE)).await;
         fixture
@@ -435,12 +435,10 @@ fn task_on_unreachable_host_can_be_skipped_before_it_times_out() {
         dispatched: true,
         report: None,
     };
-    for level in [FeatureLevel(2), FeatureLevel(3)] {
-        let left = unreachable_host::task_time_after_expiry(task.timeout, Some(lease), level);
-        let proven_ms = 14_000 + lease.guaranteed_expiry().0 + left.0;
-        let unknown = due::expiry_deadline(&task, level).expect("the task has a deadline");
-        assert!(proven_ms < unknown.0, "{level}: {proven_ms} {unknown:?}");
-    }
+    let left = unreachable_host::task_time_after_expiry(task.timeout, Some(lease));
+    let proven_ms = 14_000 + lease.guaranteed_expiry().0 + left.0;
+    let unknown = due::expiry_deadline(&task, FeatureLevel::SUPPORTED).expect("the task has a deadline");
+    assert!(proven_ms < unknown.0, "{proven_ms} {unknown:?}");
 }
 
 #[tokio::test]
@@ -526,7 +524,6 @@ async fn disabled_lease_is_tracked_until_already_granted_leases_expire() {
 
 /// Redefines the test group with `h1` as the primary's database host, and `h3` as the standby's.
 async fn set_failsafe_mode(fixture: &FencingFixture, failsafe_mode: bool) {
-    fixture.proposer.require_level(FeatureLevel::SUPPORTED).await.expect("no coordinator runs an older version");
     let rule = baton_engine::state::ReplicationRule {
         keeps_count: false,
         sites: Default::default(),

@@ -3,13 +3,7 @@
 
 use std::time::Duration;
 
-use baton_engine::{
-    assign,
-    due::PendingTaskOrder,
-    level::{FeatureLevel, GatedClusterFeature},
-    progress::is_optional,
-    state::Group,
-};
+use baton_engine::{assign, due::PendingTaskOrder, progress::is_optional, state::Group};
 use baton_model::{
     group::{Lease, with_clock_drift},
     ids::{GroupName, HostName, RunId, TaskId},
@@ -153,7 +147,7 @@ pub fn has_task_stopped(context: &FencingContext<'_>, order: &PendingTaskOrder) 
         let rule = group.definition.lease.as_ref().filter(|_| holds)?;
         // If the group file has changed, the duration of the last granted lease is unknown.
         let granted = group.lease_before.is_none().then_some(rule.lease);
-        Some(task_time_after_expiry(order.timeout, granted, replica.state.level))
+        Some(task_time_after_expiry(order.timeout, granted))
     });
     let (Some(remaining), Ok(ago)) = (remaining, context.lease_renewal.expired_for(context.term, group, host)) else {
         return false;
@@ -166,15 +160,8 @@ pub fn has_task_stopped(context: &FencingContext<'_>, order: &PendingTaskOrder) 
 /// In the worst case, the task started at the very end of the lease and runs for its whole timeout. The leader waits
 /// for one stop timeout after the end of the lease before it considers the lease expired. The result is therefore the
 /// task timeout minus the stop timeout.
-pub(super) fn task_time_after_expiry(timeout: TimeSpan, granted: Option<Lease>, level: FeatureLevel) -> TimeSpan {
-    let (needed, elapsed) = if level.has(GatedClusterFeature::ClockDriftAllowance) {
-        // Add a clock drift margin to the task timeout and the stop timeout, because the host measures both on its own
-        // clock, which may run slow.
-        (with_clock_drift(timeout), granted.map_or(TimeSpan(0), |lease| with_clock_drift(lease.stop_within)))
-    } else {
-        // An older cluster (below feature level 3) allows no margin for slow clocks, and so gives up on the task's
-        // result sooner. Add no margin here either.
-        (timeout, granted.map_or(TimeSpan(0), |lease| TimeSpan(lease.guaranteed_expiry().0 - lease.lasts.0)))
-    };
-    TimeSpan(needed.0.saturating_sub(elapsed.0))
+pub(super) fn task_time_after_expiry(timeout: TimeSpan, granted: Option<Lease>) -> TimeSpan {
+    // The host measures both timeouts on its own clock, which may run slow.
+    let elapsed = granted.map_or(TimeSpan(0), |lease| with_clock_drift(lease.stop_within));
+    TimeSpan(with_clock_drift(timeout).0.saturating_sub(elapsed.0))
 }

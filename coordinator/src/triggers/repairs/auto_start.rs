@@ -9,7 +9,6 @@ use std::{
 use baton_engine::{
     assign,
     failure_detection::stopped_by_agent,
-    level::GatedClusterFeature,
     state::{self, MemberUnavailability, RepairTarget, ReplicatedState, RunPhase},
 };
 use baton_model::{
@@ -47,10 +46,9 @@ pub struct AutoStartAttempt {
     refused: Option<Instant>,
 }
 
-fn repair_of(state: &ReplicatedState, group: &state::Group) -> Option<(RepairTarget, RepairDefinition)> {
+fn repair_of(group: &state::Group) -> Option<(RepairTarget, RepairDefinition)> {
     let repair = RepairTarget { name: AUTO_START.parse().ok()?, member: group.primary.clone() };
-    let is_allowed =
-        state.level.has(GatedClusterFeature::AutoStart) && group.unsettled.is_none() && group.emergency.is_empty();
+    let is_allowed = group.unsettled.is_none() && group.emergency.is_empty();
     let rule = group.repair_rule(&repair.name).filter(|_| is_allowed)?;
     let definition = RepairDefinition {
         when: "its agent has stopped it, and the role has not moved".to_owned(),
@@ -80,7 +78,7 @@ pub fn is_under_way(
     now: Moment,
 ) -> bool {
     let Some(group) = state.groups.get(name) else { return false };
-    let Some((repair, _)) = repair_of(state, group) else { return false };
+    let Some((repair, _)) = repair_of(group) else { return false };
     if group.repair_history(&repair).is_some_and(|history| history.recent_failures(now) > 0) {
         return false;
     }
@@ -162,7 +160,7 @@ impl AutoStartMonitor {
         let (group, repair, rule) = log.with(|replica| {
             let state = &replica.state;
             let group = state.groups.get(name)?;
-            let (repair, rule) = repair_of(state, group)?;
+            let (repair, rule) = repair_of(group)?;
             let is_free = group.open_run.is_none() || state.can_repair_preempt(name, &repair, now);
             is_free.then(|| (group.clone(), repair, rule))
         })?;

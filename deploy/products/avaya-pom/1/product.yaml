@@ -55,6 +55,21 @@ components:
   pom: { on: pom-primary, every: 10s, probe: { service: { name: "${vars.service}" } } }
   pom-aux: { on: pom-aux, every: 10s, probe: { service: { name: "${vars.service}" } } }
   listener: { when: has_listener, on: pom-primary, every: 10s, probe: { tcp: "${listener}" } }
+  pom-services:
+    when: size(vars.primary_services) > 0
+    on: pom-primary
+    every: 10s
+    probe: { all: "${vars.primary_services.map(name, {'service': {'name': name}})}" }
+  pom-aux-services:
+    when: size(vars.aux_services) > 0
+    on: pom-aux
+    every: 10s
+    probe: { all: "${vars.aux_services.map(name, {'service': {'name': name}})}" }
+  dependencies:
+    when: size(vars.needs) > 0
+    on: pom-primary
+    every: 10s
+    probe: { all: "${vars.needs.map(name, {'tcp': vars.needs[name]})}" }
 runbooks: { switchover: switchover.yaml, rejoin: rejoin.yaml, resume-data-movement: resume-data-movement.yaml, stop: stop.yaml, start: start.yaml }
 automatic:
   manual_only: 'Avaya: "POM supports manual failover of the database within the same Data Center. Automatic failover of the database is not supported."'
@@ -168,20 +183,3 @@ blocks:
       - hook: after_promote
 cases:
   - { when: has_drills, runbooks: { drill: drill.yaml }, drills: { there: drill, back: drill } }
-  - when: feature_level >= 9
-    components:
-      pom-services:
-        when: size(vars.primary_services) > 0
-        on: pom-primary
-        every: 10s
-        probe: { all: "${vars.primary_services.map(name, {'service': {'name': name}})}" }
-      pom-aux-services:
-        when: size(vars.aux_services) > 0
-        on: pom-aux
-        every: 10s
-        probe: { all: "${vars.aux_services.map(name, {'service': {'name': name}})}" }
-      dependencies:
-        when: size(vars.needs) > 0
-        on: pom-primary
-        every: 10s
-        probe: { all: "${vars.needs.map(name, {'tcp': vars.needs[name]})}" }

@@ -29,37 +29,35 @@ defaults:
     values: ["${host.vars.dns_value}"]
     expected_values: "${member_values}"
     key: "${dns_key}"
+components:
+  # Only the result on the primary's host counts. Another TTL is no failure.
+  dns:
+    on: database
+    every: 2s
+    checks: 2
+    route: restore-dns
+    probe:
+      dns_record:
+        server: "${vars.dns.server}"
+        port: "${vars.dns.port}"
+        zone: "${vars.dns.zone}"
+        name: "${vars.dns.name}"
+        type: "${vars.dns.type}"
+        values: ["${group.members[group.primary].database.vars.dns_value}"]
+        expected_values: "${member_values}"
+        key: "${dns_key}"
+runbooks: { restore-dns: restore.yaml }
+automatic:
+  repairs:
+    # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
+    restore-dns:
+      priority: 5
+      for: 3s
+      rate_limit: 10/1m
+      when: member.is_primary && group.primary_is_up && 'dns' in group.repairable_components
 hooks:
   after_promote:
     - name: Point the DNS name at the new primary
       on: new.database
       retry: { attempts: 3, delay: 2s }
       dns.record: {}
-cases:
-  - when: feature_level >= 8
-    components:
-      # Only the result on the primary's host counts. Another TTL is no failure.
-      dns:
-        on: database
-        every: 2s
-        checks: 2
-        route: restore-dns
-        probe:
-          dns_record:
-            server: "${vars.dns.server}"
-            port: "${vars.dns.port}"
-            zone: "${vars.dns.zone}"
-            name: "${vars.dns.name}"
-            type: "${vars.dns.type}"
-            values: ["${group.members[group.primary].database.vars.dns_value}"]
-            expected_values: "${member_values}"
-            key: "${dns_key}"
-    runbooks: { restore-dns: restore.yaml }
-    automatic:
-      repairs:
-        # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
-        restore-dns:
-          priority: 5
-          for: 3s
-          rate_limit: 10/1m
-          when: member.is_primary && group.primary_is_up && 'dns' in group.repairable_components

@@ -88,11 +88,13 @@ components:
     exclusive: true
     probe: { process: { program: "${vars.programs.config}" } }
     stop: { service.stop: { name: "${vars.services.config}" } }
+    serves_clients: false
   confserv-backup:
     on: config-backup
     exclusive: true
     probe: { process: { program: "${vars.programs.config}" } }
     stop: { service.stop: { name: "${backup_service}" } }
+    serves_clients: false
   scs-master:
     on: scs
     exclusive: true
@@ -105,6 +107,14 @@ components:
     stop: { service.stop: { name: "${vars.services['message-server']}" } }
   site-scs: { on: site-scs, every: 10s, probe: { service: { name: "${site_scs_service}", manager: "${vars.managers.site}" } } }
   proxy: { on: config-proxy, every: 10s, probe: { tcp: { host: "${host.address}", port: "${vars.ports['config-proxy']}" } } }
+  # Either server of the pair can serve the clients.
+  confserv-pair:
+    on: config
+    serves_clients: true
+    probe:
+      any:
+        - tcp: { host: "${host.address}", port: "${vars.ports.config}" }
+        - tcp: { host: "${group.members[host.member]['config-backup'].address}", port: "${vars.ports.config}" }
 runbooks: { start: start.yaml, failover: failover.yaml, switchback: switchback.yaml, rejoin: rejoin.yaml, reseed: reseed.yaml, add-database: add-database.yaml }
 automatic: { manual_only: "the vendor's procedure requires an operator's decision and may lose data" }
 let:
@@ -245,20 +255,8 @@ blocks:
         with: { role: sql, manager: "${vars.managers.sql}", within: 10m, limit: 11m, title: "Start MS SQL Server at ${node}" }
 cases:
   - { when: has_drills, drills: { there: switchback, back: switchback } }
-  # Either server of the pair can serve the clients.
-  - when: feature_level >= 9
-    components:
-      confserv: { serves_clients: false }
-      confserv-backup: { serves_clients: false }
-      confserv-pair:
-        on: config
-        serves_clients: true
-        probe:
-          any:
-            - tcp: { host: "${host.address}", port: "${vars.ports.config}" }
-            - tcp: { host: "${group.members[host.member]['config-backup'].address}", port: "${vars.ports.config}" }
   # A failed lookup is inconclusive. The timeout lets the resolver try its next name server.
-  - when: feature_level >= 9 && vars.names.exists(role, vars.names[role] != null)
+  - when: vars.names.exists(role, vars.names[role] != null)
     runbooks: { restore-names: restore-names.yaml }
     components:
       names:
@@ -281,7 +279,7 @@ cases:
           command:
             argv: ["${host.vars.local_lookup}", ahosts, "${vars.names['config-backup']}"]
             stopped: exit_code == 0 && !lines.exists(line, line.startsWith('${group.members[group.primary]["config-backup"].address} '))
-  - when: feature_level >= 9 && size(vars.components) > 0
+  - when: size(vars.components) > 0
     components:
       site-components:
         on: components

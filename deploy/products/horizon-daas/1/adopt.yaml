@@ -36,7 +36,7 @@ steps:
   - { role.detached: { member: "${old.name}", because: "it did not respond when ${new.name} was adopted" }, when: standby_state == null }
   - { include: read_port_use, with: { member: new, appliance: "${new.appliance}" }, when: new_responds }
   - { include: repoint, with: { where: the new primary }, on: new.appliance, when: new_responds }
-  - { include: av_setup, on: new.appliance, when: new_responds, with: { to: "${new.appliance}", sequence: "${av_sequence}" } }
+  - { include: av_setup, on: new.appliance, when: new_responds, with: { to: "${new.appliance}", sequence: av-setup } }
   - { include: move_capabilities_with_role, when: new_responds }
   - { include: start_services, with: { where: the new primary }, on: new.appliance, when: new_responds }
   - { include: check_services, with: { where: the new primary }, on: new.appliance, when: new_responds }
@@ -45,6 +45,6 @@ steps:
   - include: av_setup
     on: old.appliance
     when: old_replicates
-    with: { to: "${new.appliance}", title: Run av-setup on the old primary too, sequence: "${av_sequence}" }
+    with: { to: "${new.appliance}", title: Run av-setup on the old primary too, sequence: av-setup }
   - { include: start_services, with: { where: the old primary }, on: old.appliance, when: old_replicates }
   - { include: check_services, with: { where: the old primary }, on: old.appliance, when: old_replicates }

@@ -49,8 +49,6 @@ let:
   no_rows: size(rows) == 0
   provider_host: ${input.provider}
   needs_provider_input: true
-  av_sequence: null
-  capabilities_sequence: null
   slony_password: ${secret('slony')}
   is_pair: ${size(group.members) == 2}
   answers: rows[0].one == 1
@@ -128,6 +126,7 @@ defaults:
     arguments_contain: "${host.vars.only}"
   slony.start: { scripts: "${host.vars.slon_scripts}", watchdogs: "${host.vars.watchdog_scripts}" }
   slony.stop: { watchdogs: "${vars.watchdogs}" }
+  slony.join: { complete_set: true }
 connections:
   fdb: { host: "${host.address}", port: "${connection_port}", database: fdb, user: "${vars.slony_user}", password: "${slony_password}" }
   provider: { when: vars.kind == 'tenant', host: "${host.address}", port: "${connection_port}", database: fdb, user: "${vars.slony_user}", password: "${slony_password}" }
@@ -137,6 +136,17 @@ samples:
 components:
   database: { on: appliance, every: 10s, probe: { sql: { connection: fdb, sql: select 1 as one, expect: "${answers}" } } }
   dtService: { on: appliance, every: 10s, probe: { service: { name: dtService, manager: sysv } } }
+  services:
+    when: size(vars.services) > 0
+    on: appliance
+    every: 10s
+    probe:
+      all: >-
+        ${vars.services.map(name, {'service': {'name': name, 'manager': 'sysv'}})
+        + checked_services.map(name, {'http': name in vars.pages
+        ? {'url': vars.pages[name].scheme + '://' + host.address + ':' + string(vars.pages[name].port) + vars.pages[name].path,
+        'status': vars.pages[name].status, 'verify': vars.pages[name].scheme == 'http'}
+        : {'url': 'http://' + host.address + ':' + string(vars.ports[name]) + '/', 'status': 200}})}
 runbooks:
   adopt: adopt.yaml
   failover: enable-writes.yaml
@@ -262,7 +272,13 @@ blocks:
         timeout: 10m
 
   # Slony
-  check_columns: { params: [subscriber], steps: [] }
+  check_columns:
+    params: [subscriber]
+    steps:
+      - name: Check that the rejoining appliance has every column of the primary's tables
+        on: old.appliance
+        slony.columns: { subscriber: "${subscriber}" }
+        refuse: Start PostgreSQL on ${subscriber.name} if it is down. Otherwise apply the primary's schema changes there
   read_primary_state:
     steps:
       - name: Check that the primary's database is running and accepts writes
@@ -366,7 +382,7 @@ blocks:
           failed: "${old.appliance}"
           promoted: "${new.appliance}"
           skips_subscriber: ${is_tenant && provider_host == null}
-          sequence: ${capabilities_sequence}
+          sequence: capabilities
   # Not in the vendor's procedure: a wrong name would update no row and raise no error.
   verify_capabilities:
     params: [connection]
@@ -444,33 +460,9 @@ cases:
     let:
       provider_host: "${input.provider != null ? input.provider : dependencies[vars.provider_group].appliance.name}"
       needs_provider_input: false
-  - { when: feature_level >= 8, let: { av_sequence: av-setup, capabilities_sequence: capabilities } }
   - when: feature_level >= 10
     let:
       has_caught_up: { disposable_tables: "${vars.disposable_tables}" }
-  - when: feature_level >= 9
-    defaults:
-      slony.join: { complete_set: true }
-    components:
-      services:
-        when: size(vars.services) > 0
-        on: appliance
-        every: 10s
-        probe:
-          all: >-
-            ${vars.services.map(name, {'service': {'name': name, 'manager': 'sysv'}})
-            + checked_services.map(name, {'http': name in vars.pages
-            ? {'url': vars.pages[name].scheme + '://' + host.address + ':' + string(vars.pages[name].port) + vars.pages[name].path,
-            'status': vars.pages[name].status, 'verify': vars.pages[name].scheme == 'http'}
-            : {'url': 'http://' + host.address + ':' + string(vars.ports[name]) + '/', 'status': 200}})}
-    blocks:
-      check_columns:
-        steps:
-          - name: Check that the rejoining appliance has every column of the primary's tables
-            on: old.appliance
-            slony.columns: { subscriber: "${subscriber}" }
-            refuse: Start PostgreSQL on ${subscriber.name} if it is down. Otherwise apply the primary's schema changes there
-  - when: feature_level >= 10
     # A replaced primary starts its services at boot, and they write to its own databases.
     components:
       writes:

@@ -76,7 +76,7 @@ steps:
     undo: { slony.move_set: { old_origin: "${new_server}", new_origin: "${this_server}" } }
   - role.transfer: { detach_old: false }
   # As in a permanent failover. If one of these fails, the run starts the services before it halts.
-  - { include: av_setup, on: "${both}", with: { to: "${new.appliance}", sequence: "${av_sequence}" } }
+  - { include: av_setup, on: "${both}", with: { to: "${new.appliance}", sequence: av-setup } }
   - include: move_capabilities_with_role
   - { include: start_services, with: { where: both appliances }, on: [new.appliance, old.appliance] }
   - together:

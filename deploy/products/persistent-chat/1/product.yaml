@@ -29,6 +29,11 @@ defaults:
   mssql.*: { connection: sql, database: "${vars.database}" }
   mssql.log_shipping.*: { every: "${vars.every}", retention: "${vars.retention}" }
   exec.powershell: { shell: "${vars.shell}", modules: "${vars.modules}" }
+  # A server keeps the settings that it last had in its new role. The first time, it takes those of the other server.
+  mssql.log_shipping.primary:
+    settings: >-
+      ${has(of_primary.primary_settings) && of_primary.primary_settings != null ? of_primary.primary_settings
+      : has(of_standby.primary_settings) ? of_standby.primary_settings : null}
 connections:
   sql:
     kind: sqlserver
@@ -53,6 +58,9 @@ components:
         expect: >-
           size(rows) == 1 && (rows[0].state_desc == 'ONLINE' && !rows[0].is_in_standby || rows[0].is_mirror == 1
           || ${host.member != group.primary} && rows[0].state_desc in ['ONLINE', 'RESTORING'])
+  # The chat servers need no agent. With "near", the active ones may be at another site.
+  pool: { on: tools, every: 10s, serves_clients: "${size(vars.near) == 0}", probe: { any: "${chat_probes}" } }
+  pool-servers: { when: vars.inactive_servers_listen, on: tools, every: 10s, probe: { all: "${chat_probes}" } }
 samples:
   # The standby is lagging beyond SQL Server's restore_threshold, unless max_lag is set.
   log-shipping: { on: database, every: 30s, action: { mssql.log_shipping.state: {} } }
@@ -116,7 +124,6 @@ let:
     WHERE d.secondary_database = @P1
   # With a restore delay, the first restore comes only after that time.
   shipped_file: CASE WHEN d.restore_delay > 0 THEN s.last_copied_file ELSE d.last_restored_file END
-  sequence: null
   no_rows: size(rows) == 0
   start_primary: Start SQL Server on ${old.database.name} if it is down, and run "baton run ${group.name} start"
   pool_uses_primary: Check that the pool uses the primary's mgc (if not, run start or baton adopt)
@@ -150,35 +157,6 @@ let:
     chat: "${new.hosts.chat}"
     pool_state: "${string(topology.PersistentChatDatabase).matches('(?i)(^|:)' + new.database.name + '$') ? 'Normal' : 'FailedOver'}"
 cases:
-  - { when: feature_level >= 8, let: { sequence: log-shipping } }
-  - when: feature_level >= 9
-    # The chat servers need no agent. With "near", the active ones may be at another site.
-    components:
-      pool: { on: tools, every: 10s, serves_clients: "${size(vars.near) == 0}", probe: { any: "${chat_probes}" } }
-      pool-servers: { when: vars.inactive_servers_listen, on: tools, every: 10s, probe: { all: "${chat_probes}" } }
-    # A server keeps the settings that it last had in its new role. The first time, it takes those of the other server.
-    defaults:
-      mssql.log_shipping.primary:
-        settings: >-
-          ${has(of_primary.primary_settings) && of_primary.primary_settings != null ? of_primary.primary_settings
-          : has(of_standby.primary_settings) ? of_standby.primary_settings : null}
-    blocks:
-      read_settings:
-        steps:
-          - { name: Read the log shipping settings of the future primary, on: "${primary}", mssql.log_shipping.state: {}, register: of_primary }
-          - { name: Read the log shipping settings of the future secondary, on: "${standby}", mssql.log_shipping.state: {}, register: of_standby }
-      add_secondary:
-        steps:
-          - name: Set up log shipping on the secondary
-            independent: "${sequence}"
-            mssql.log_shipping.secondary:
-              primary_server: "${primary_server}"
-              primary_database: "${mgc}"
-              source: "${vars.share}"
-              destination: "${host.vars.received}"
-              settings: >-
-                ${has(of_standby.secondary_settings) && of_standby.secondary_settings != null ? of_standby.secondary_settings
-                : has(of_primary.secondary_settings) ? of_primary.secondary_settings : null}
   - when: feature_level >= 10
     # A replaced site opens its mgc when it returns, and its chat servers may still be active.
     components:
@@ -200,13 +178,24 @@ cases:
           - { name: Make the primary's mgc writable if it was fenced, on: "${member.database}", mssql.log_shipping.recover: { read_write: true } }
 blocks:
   lift_fence: { params: [member], steps: [] }
-  read_settings: { params: [primary, standby], steps: [] }
+  read_settings:
+    params: [primary, standby]
+    steps:
+      - { name: Read the log shipping settings of the future primary, on: "${primary}", mssql.log_shipping.state: {}, register: of_primary }
+      - { name: Read the log shipping settings of the future secondary, on: "${standby}", mssql.log_shipping.state: {}, register: of_standby }
   add_secondary:
     params: [primary_server]
     steps:
       - name: Set up log shipping on the secondary
-        independent: "${sequence}"
-        mssql.log_shipping.secondary: { primary_server: "${primary_server}", primary_database: "${mgc}", source: "${vars.share}", destination: "${host.vars.received}" }
+        independent: log-shipping
+        mssql.log_shipping.secondary:
+          primary_server: "${primary_server}"
+          primary_database: "${mgc}"
+          source: "${vars.share}"
+          destination: "${host.vars.received}"
+          settings: >-
+            ${has(of_standby.secondary_settings) && of_standby.secondary_settings != null ? of_standby.secondary_settings
+            : has(of_primary.secondary_settings) ? of_primary.secondary_settings : null}
   check_not_mirror:
     steps:
       - name: Check that the primary's mgc is not served by its mirror
@@ -499,7 +488,7 @@ blocks:
     params: [kind, job]
     steps:
       - name: Start the ${kind} job
-        independent: "${sequence}"
+        independent: log-shipping
         sql.exec:
           statements: [{ sql: "DECLARE @job uniqueidentifier; SET @job = (${job}); EXEC msdb.dbo.sp_start_job @job_id = @job", params: ["${mgc}"] }]
           repeatable: true
@@ -512,27 +501,27 @@ blocks:
     optional: { has_database: null, replace: false, saved_to: null }
     steps:
       - name: Back up mgc for the new secondary
-        independent: "${sequence}"
+        independent: log-shipping
         on: "${primary.database}"
         mssql.backup: { path: "${file}" }
       - name: Remove any earlier log shipping from the secondary
-        independent: "${sequence}"
+        independent: log-shipping
         on: "${standby.database}"
         mssql.log_shipping.remove: {}
       - name: Close all connections to the secondary's mgc
-        independent: "${sequence}"
+        independent: log-shipping
         when: has_database
         on: "${standby.database}"
         mssql.kill_connections: {}
       - name: Restore mgc on the secondary without recovery
-        independent: "${sequence}"
+        independent: log-shipping
         overwrites_data: "${replace}"
         saved_to: "${saved_to}"
         depends_on_earlier_steps: true
         on: "${standby.database}"
         mssql.restore: { paths: ["${file}"], then: norecovery, replace: "${replace}" }
       - name: Set up log shipping on the primary
-        independent: "${sequence}"
+        independent: log-shipping
         on: "${primary.database}"
         mssql.log_shipping.primary:
           backup_directory: "${host.vars.backup_directory}"
@@ -544,7 +533,7 @@ blocks:
       # Start the jobs now instead of waiting up to three periods for their schedules.
       - { include: start_job, on: "${primary.database}", with: { kind: backup, job: "${backup_job}" } }
       - name: Wait for a log backup of the new primary
-        independent: "${sequence}"
+        independent: log-shipping
         on: "${primary.database}"
         sql.query:
           sql: SELECT TOP (1) type, last_lsn FROM msdb.dbo.backupset WHERE database_name = @P1 ORDER BY backup_set_id DESC
@@ -557,7 +546,7 @@ blocks:
       - { include: start_job, on: "${standby.database}", with: { kind: restore, job: "SELECT s.restore_job_id FROM ${secondary_tables}" } }
       # Also returns on a failed job, so that the next step can report it.
       - name: Wait for the copy and restore jobs
-        independent: "${sequence}"
+        independent: log-shipping
         on: "${standby.database}"
         sql.query:
           sql: >-
@@ -570,7 +559,7 @@ blocks:
           wait: true
         timeout: 50m
       - name: Verify that the secondary has restored a new log backup
-        independent: "${sequence}"
+        independent: log-shipping
         on: "${standby.database}"
         sql.query:
           sql: >-
@@ -580,4 +569,4 @@ blocks:
             FROM ${secondary_tables}
           params: ["${mgc}"]
           expect: "size(rows) == 1 && rows[0].last_restored_file != null"
-      - { role.rejoined: { member: "${standby.name}" }, independent: "${sequence}" }
+      - { role.rejoined: { member: "${standby.name}" }, independent: log-shipping }

@@ -30,6 +30,22 @@ let:
     servers: "${group.members.map(member, group.members[member].database.vars.pgbouncer_host)}"
     server_port: "${vars.port}"
     aliases: "${virtual_ips + dns_names}"
+components:
+  pgbouncer:
+    on: pgbouncer
+    every: 2s
+    checks: 2
+    route: restore-pgbouncer
+    probe: { pgbouncer: { pooler: "${pooler}", primary: "${group.members[group.primary].database.vars.pgbouncer_host}" } }
+runbooks: { restore-pgbouncer: restore.yaml }
+automatic:
+  repairs:
+    # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
+    restore-pgbouncer:
+      priority: 5
+      for: 3s
+      rate_limit: 10/1m
+      when: member.is_primary && group.primary_is_up && 'pgbouncer' in group.repairable_components
 hooks:
   precheck:
     - name: Check that PgBouncer's entries can be moved
@@ -40,7 +56,7 @@ hooks:
         pooler: "${pooler}"
         from: "${old.database.vars.pgbouncer_host}"
         primary: "${new.database.vars.pgbouncer_host}"
-      refuse: Correct PgBouncer's file or the settings under vars.pgbouncer, or upgrade an older agent
+      refuse: Correct PgBouncer's file or the settings under vars.pgbouncer
   # PAUSE waits for open transactions. Those that outlast the wait are ended when the primary stops. Those on a failed
   # primary never end.
   before_stop:
@@ -72,55 +88,3 @@ cases:
           password: "${secret('pgbouncer_password')}"
   - { when: has(vars.virtual_ip), let: { virtual_ips: "${[vars.virtual_ip]}" } }
   - { when: has(vars.dns) && has(vars.dns.name), let: { dns_names: "${[vars.dns.name]}" } }
-  - when: feature_level >= 8
-    components:
-      pgbouncer:
-        on: pgbouncer
-        every: 2s
-        checks: 2
-        route: restore-pgbouncer
-        probe: { pgbouncer: { pooler: "${pooler}", primary: "${group.members[group.primary].database.vars.pgbouncer_host}" } }
-    runbooks: { restore-pgbouncer: restore.yaml }
-    automatic:
-      repairs:
-        # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
-        restore-pgbouncer:
-          priority: 5
-          for: 3s
-          rate_limit: 10/1m
-          when: member.is_primary && group.primary_is_up && 'pgbouncer' in group.repairable_components
-  # Older coordinators know neither the actions nor the probe. These steps overwrite the whole entry.
-  - when: feature_level < 8
-    defaults:
-      exec.run:
-        argv: ["${vars.pgbouncer.psql}", -Xw, -h, "${vars.pgbouncer.socket_dir}", -p, "${string(vars.pgbouncer.port)}", -U, pgbouncer]
-        user: "${vars.pgbouncer.user}"
-        repeatable: true
-    hooks:
-      precheck: null
-      before_stop:
-        - name: Pause PgBouncer
-          on: pgbouncer
-          unreachable: skip
-          on_failure: continue
-          timeout: 5s
-          exec.run: { argv: [-c, PAUSE] }
-          undo:
-            exec.run:
-              argv: [-c, RESUME]
-              expect: exit_code == 0 || stderr.matches('not paused|No such file|Connection refused')
-      after_promote:
-        - name: Point PgBouncer at the new primary
-          when: vars.pgbouncer.rewrite
-          on: pgbouncer
-          unreachable: skip
-          file.line:
-            path: "${vars.pgbouncer.config}"
-            matching: "^${vars.pgbouncer.database} *="
-            line: "${vars.pgbouncer.database} = host=${new.database.vars.pgbouncer_host} port=${vars.port}"
-        - name: Reload and resume PgBouncer
-          on: pgbouncer
-          unreachable: skip
-          exec.run:
-            argv: [-v, ON_ERROR_STOP=1, -c, RELOAD, -c, RESUME]
-            expect: exit_code == 0 || stderr.contains('not paused')

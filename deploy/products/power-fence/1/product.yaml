@@ -12,10 +12,7 @@ settings:
       every: { default: 5m, description: the interval of the check that the device responds }
   power_device: { on: database, unique: true, type: list, required: true, description: "the options that select this host's device, such as [--ip=10.9.0.11]" }
 let:
-  # A fence agent reads its password from a program's output, which keeps it off the agent's command line.
-  fence_agent: ${vars.power_fence.command + ['-S', '/usr/bin/printenv POWER_FENCE']}
   fence_password: ${secret('power_fence')}
-  fence_environment: { POWER_FENCE: "${fence_password}" }
   fenced_port: "${has(vars.port) ? vars.port : 22}"
   # A host often cannot reach its own device. The standbys check the one that they would use.
   checked_host: "${host.member == group.primary ? group.others[0].database : group.members[group.primary].database}"
@@ -24,11 +21,13 @@ samples:
     on: database
     every: ${vars.power_fence.every}
     action:
-      exec.check:
-        argv: ${fence_agent + checked_host.vars.power_device + ['--action=status']}
-        environment: ${fence_environment}
-        # 2 means that the host is off.
-        expect: exit_code == 0 || exit_code == 2
+      fence.status:
+        device:
+          argv: ${vars.power_fence.command + checked_host.vars.power_device}
+          password: ${fence_password}
+          host: ${checked_host.name}
+          address: ${checked_host.address}
+          port: ${fenced_port}
 hooks:
   fence:
     # A host whose server has merely crashed must stay up to rejoin.
@@ -44,33 +43,13 @@ blocks:
   power_off:
     steps:
       - name: Power off the old primary's host
-        exec.run:
-          argv: ${fence_agent + old.database.vars.power_device + ['--action=off']}
-          environment: ${fence_environment}
-          repeatable: true
+        fence.off:
+          device:
+            argv: ${vars.power_fence.command + old.database.vars.power_device}
+            password: ${fence_password}
+            host: ${old.database.name}
+            address: ${old.database.address}
+            port: ${fenced_port}
 cases:
   - when: "!vars.power_fence.required"
     needs: { lease: "add a lease, or remove power_fence.required: without either, nothing stops the old primary" }
-  - when: feature_level >= 9
-    samples:
-      power-fence:
-        action:
-          exec.check: null
-          fence.status:
-            device:
-              argv: ${vars.power_fence.command + checked_host.vars.power_device}
-              password: ${fence_password}
-              host: ${checked_host.name}
-              address: ${checked_host.address}
-              port: ${fenced_port}
-    blocks:
-      power_off:
-        steps:
-          - name: Power off the old primary's host
-            fence.off:
-              device:
-                argv: ${vars.power_fence.command + old.database.vars.power_device}
-                password: ${fence_password}
-                host: ${old.database.name}
-                address: ${old.database.address}
-                port: ${fenced_port}

@@ -14,7 +14,17 @@ components:
     on: "${vars.virtual_ip_role}"
     exclusive: true
     every: 1s
+    route: restore-virtual-ip
     probe: { virtual_ip: { address: "${vars.virtual_ip}" } }
+runbooks: { restore-virtual-ip: restore.yaml }
+automatic:
+  repairs:
+    # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
+    restore-virtual-ip:
+      priority: 5
+      for: 2s
+      rate_limit: 10/1m
+      when: member.is_primary && group.primary_is_up && 'virtual-ip' in group.repairable_components
 hooks:
   # The server has stopped by now, so its clients have seen their connections close.
   # A failover must not wait for a step on the failed host. There, the agent removes the address when the role moves.
@@ -31,15 +41,3 @@ hooks:
       on: "new.${vars.virtual_ip_role}"
       retry: { attempts: 60, delay: 300ms }
       net.virtual_ip: {}
-cases:
-  - when: feature_level >= 8
-    components: { virtual-ip: { route: restore-virtual-ip } }
-    runbooks: { restore-virtual-ip: restore.yaml }
-    automatic:
-      repairs:
-        # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
-        restore-virtual-ip:
-          priority: 5
-          for: 2s
-          rate_limit: 10/1m
-          when: member.is_primary && group.primary_is_up && 'virtual-ip' in group.repairable_components

@@ -125,7 +125,6 @@ spec! {
     ExecRunParams = "exec.run", Mutating, level: 1, timeout: 600, [RunsProgram, RunsOnce, StopsComponent],
         repeatable_with: Some(&["repeatable", "creates", "unless"]),
         executes: COMMAND_PARAMETERS,
-        parameter_levels: &[(5, &["expect"])],
         expect: Some(COMMAND_VARIABLES);
     policy: |p, needs| {
         needs.command_with_input(Some(CommandPurpose::Changes), &p.command(), p.stdin.as_ref());

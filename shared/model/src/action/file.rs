@@ -100,8 +100,7 @@ pub struct FileLineParams {
 }
 
 spec! {
-    FileLineParams = "file.line", Mutating, level: 1, timeout: 60, [EditsFiles],
-        parameter_levels: &[(4, &["encoding"])];
+    FileLineParams = "file.line", Mutating, level: 1, timeout: 60, [EditsFiles];
     policy: |p, needs| needs.path(&p.path);
     check: |p, name| check_path(name, &p.path).or_else(|| check_regex(p.matching.as_deref()?));
 }
@@ -139,8 +138,7 @@ pub struct FileReplaceParams {
 }
 
 spec! {
-    FileReplaceParams = "file.replace", Mutating, level: 1, timeout: 60, [EditsFiles],
-        parameter_levels: &[(4, &["encoding"])];
+    FileReplaceParams = "file.replace", Mutating, level: 1, timeout: 60, [EditsFiles];
     policy: |p, needs| needs.path(&p.path);
     check: |p, name| check_path(name, &p.path);
 }
@@ -163,8 +161,7 @@ pub struct FileTemplateParams {
 }
 
 spec! {
-    FileTemplateParams = "file.template", Mutating, level: 1, timeout: 60, [EditsFiles],
-        parameter_levels: &[(4, &["owner"])];
+    FileTemplateParams = "file.template", Mutating, level: 1, timeout: 60, [EditsFiles];
     policy: |p, needs| {
         needs.path(&p.path);
         needs.text(&p.content);
@@ -230,8 +227,7 @@ pub struct TaskOrigin {
 }
 
 spec! {
-    FileRestoreParams = "file.restore", Mutating, level: 1, timeout: 60, [EditsFiles, RestoresFiles],
-        parameter_levels: &[(9, &["origin"])];
+    FileRestoreParams = "file.restore", Mutating, level: 1, timeout: 60, [EditsFiles, RestoresFiles];
     policy: |p, needs| needs.path(&p.path);
     check: |p, name| check_path(name, &p.path);
 }

@@ -681,8 +681,7 @@ of_database! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub settings: Option<LogShippingPrimarySettings>,
     }
-    "mssql.log_shipping.primary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase],
-        parameter_levels: &[(9, &["settings"])];
+    "mssql.log_shipping.primary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
 }
 
 of_database! {
@@ -718,8 +717,7 @@ of_database! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub settings: Option<LogShippingSecondarySettings>,
     }
-    "mssql.log_shipping.secondary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase],
-        parameter_levels: &[(9, &["settings"])];
+    "mssql.log_shipping.secondary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
     policy: |p, needs| {
         // The action renames log backups that were left over from an abandoned recovery fork.
         needs.at_run_time.extend([&p.source, &p.destination].map(|path| RunTimeRequirement::ServerDirectory(path.clone())));

@@ -375,7 +375,6 @@ params! {
     }
     "pg.follow", Mutating, level: 5, timeout: 60,
         [UsesLocalServer, Follows, ConcernsStandby, LinuxOnly],
-        parameter_levels: &[(8, &["in_place", "restore", "bin_dir"])],
         overwrites_data: |params| matches!(params["at_worst"].as_str(), Some("rewind" | "copy"));
     policy: |p, needs| {
         p.upstream.password.iter().for_each(|text| needs.text(text));
@@ -584,8 +583,7 @@ params! {
         pub hold_consumers: bool,
     }
     "pg.sync_slots", Mutating, level: 7, timeout: 60,
-        [UsesLocalServer, ConcernsStandby, CopiesSlots, LinuxOnly],
-        parameter_levels: &[(9, &["hold_consumers"])];
+        [UsesLocalServer, ConcernsStandby, CopiesSlots, LinuxOnly];
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

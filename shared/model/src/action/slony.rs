@@ -230,8 +230,7 @@ params! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub arguments_contain: Option<String>,
     }
-    "slony.start", Mutating, level: 1, timeout: 120, [ConnectsToDatabase, LinuxOnly],
-        parameter_levels: &[(4, &["arguments_contain", "watchdogs"])];
+    "slony.start", Mutating, level: 1, timeout: 120, [ConnectsToDatabase, LinuxOnly];
     policy: |p, needs| {
         needs.servers(&[Some(&p.server)], &p.databases);
         for script in p.scripts.values().chain(p.watchdogs.values()) {
@@ -319,8 +318,7 @@ params! {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub complete_set: bool,
     }
-    "slony.join", Mutating, level: 1, timeout: 300, [ConnectsToDatabase],
-        parameter_levels: &[(9, &["complete_set"])];
+    "slony.join", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
 }
 

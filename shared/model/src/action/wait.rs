@@ -140,7 +140,6 @@ pub struct WaitHttpParams {
 
 spec! {
     WaitHttpParams = "wait.http", ReadOnly, level: 1, timeout: 300, [Waits],
-        parameter_levels: &[(7, &["headers", "expect"])],
         expect: Some(RESPONSE_VARIABLES);
     policy: |p, needs| {
         // Headers can carry a secret or a login, so they may be sent only to listed URLs.
@@ -214,7 +213,6 @@ pub struct WaitUntilParams {
 spec! {
     WaitUntilParams = "wait.until", ReadOnly, level: 1, timeout: 300, [Waits],
         executes: COMMAND_PARAMETERS,
-        parameter_levels: &[(4, &["environment", "user", "directory", "stdin", "expect"])],
         expect: Some(COMMAND_VARIABLES),
         result_fields: &COMMAND_RESULT_FIELDS;
     policy: |p, needs| needs.check(&p.check());

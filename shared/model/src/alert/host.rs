@@ -16,6 +16,29 @@ pub(super) fn expected_hosts(group: &GroupView) -> BTreeMap<&HostName, &HostView
     of_members.chain(group.roles.values().flatten()).map(|host| (&host.name, host)).collect()
 }
 
+/// The major and minor version of the oldest agent that understands every role assignment.
+const OLDEST_AGENT: (u32, u32) = (0, 5);
+
+/// Such an agent keeps its session, because a refusal would end its lease.
+pub(super) fn outdated_agents(group: &GroupView) -> Option<Alert> {
+    let is_outdated = |version: &str| {
+        let mut numbers = version.split('.').map_while(|number| number.parse().ok());
+        numbers.next().zip(numbers.next()).is_some_and(|release| release < OLDEST_AGENT)
+    };
+    let hosts = expected_hosts(group).into_values().filter(|host| host.version.as_deref().is_some_and(is_outdated));
+    let names = Vec::from_iter(hosts.map(|host| host.name.as_str()));
+    if names.is_empty() {
+        return None;
+    }
+
+    let message =
+        format!("upgrade baton-agent on {}: these coordinators no longer support its version", format_names(names));
+    Some(
+        Alert::for_group(group, "agent-version", AlertSeverity::Warning, message)
+            .with_command("baton hosts".to_owned()),
+    )
+}
+
 /// Returns an alert for hosts that no coordinator can reach. It is critical if that leaves it unknown whether clients
 /// are served.
 pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {

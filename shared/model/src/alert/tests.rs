@@ -407,6 +407,17 @@ fn outage_alert_suggests_runnable_failover_command() {
 }
 
 #[test]
+fn agent_before_previous_release_raises_alert() {
+    let host = |name: &str, version: &str| json!({ "name": name, "groups": [], "reached_by": ["c1"], "not_reached_by": [], "version": version });
+    let hosts = [host("db1", "0.4.0"), host("db2", "0.5.0"), host("db3", "0.10.1")];
+    let member = json!({ "name": "a", "primary": true, "standing": "primary", "hosts": hosts });
+
+    let (lines, message) = alert_summary(&group(json!({ "members": [member] })));
+    assert_eq!(lines, ["! shop/agent-version baton hosts"]);
+    assert!(message.starts_with("upgrade baton-agent on db1:"), "{message}");
+}
+
+#[test]
 fn certificate_expiry_escalates_from_warning_to_critical() {
     const DAY: u64 = 86_400_000;
     let host = |name: &str, day: u64| {

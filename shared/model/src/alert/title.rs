@@ -77,6 +77,7 @@ impl Alert {
             "hosts" => "hosts are unreachable".to_owned(),
             "certificates" => "host certificates expire soon".to_owned(),
             "identity" => "an agent cannot load its identity files".to_owned(),
+            "agent-version" => "an agent is too old".to_owned(),
             "alike" => "configuration drift between hosts".to_owned(),
             "ready" => format!("runbook {subject} is not ready"),
             _ => "needs attention".to_owned(),

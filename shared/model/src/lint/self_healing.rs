@@ -142,12 +142,7 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
         group.samples.values().filter(|sample| sample.on == *role).filter_map(|own| own.action_and_params());
     if !actions.any(|(action, _)| ActionSpec::of(action).replica == Some(ReplicaOperation::Status)) {
         let message = format!("\"replication\" requires a sample with replica.status on {role}");
-        issues.push(issue(
-            btn::MISSING_KEY,
-            &["replication"],
-            message,
-            "use postgresql@3, or set self_healing: true in the vars of postgresql@1",
-        ));
+        issues.push(issue(btn::MISSING_KEY, &["replication"], message, "use postgresql@3"));
     }
     let is_database = |component: &MonitoredComponent| component.stop_action_that(Capability::StopsServer).is_some();
     let databases = group

@@ -290,18 +290,6 @@ fn custom_body_can_send_the_unquoted_message() {
 }
 
 #[test]
-fn only_new_webhook_settings_require_feature_level_7() {
-    for (fields, is_new) in [
-        (r#"secret: "${secret('k')}", body: { a: ["${notice.says}"] }"#, false),
-        ("headers: { A: b }", true),
-        (r#"body: { a: ["${secret('k')}"] }"#, true),
-        (r#"body: { a: "${notice.chat_text}" }"#, true),
-    ] {
-        assert_eq!(parse_channel(fields).requires_level_7(), is_new, "{fields}");
-    }
-}
-
-#[test]
 fn console_adds_a_link_to_every_format() {
     let parse = |console: &str| {
         baton_model::parse::parse_notices("notices.yaml", &format!("notices: test\nconsole: '{console}'\n"))

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, time::Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use baton_lab::{
     cluster::TestBatonCluster,
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     crash_target::ProcessToCrash,
-    drive::{ClusterEnvironment, complete, failed_tasks, start_run},
+    drive::{ClusterEnvironment, complete, failed_tasks},
     end_state::{AllowedEndStateDifference, EndStateToleranceRule, ObservedEndState},
     limits::{SETUP_RUN_TIMEOUT, SHORT_TIMEOUT},
     log::LoggedTaskId,
@@ -67,14 +67,12 @@ impl ClusterEnvironment for PostgresFixture {
 }
 
 pub async fn build(
-    product_version: u32,
     runbook: &'static str,
     directory: &Path,
     programs: &CrashTestBinaries,
 ) -> Result<Box<DynRunbookFixture>> {
     let installed = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
-    let mut world = PostgresTestServers::build_with_standbys(directory, &installed, 2).await?;
-    world.product_version = product_version;
+    let world = PostgresTestServers::build_with_standbys(directory, &installed, 2).await?;
     let [_, x, y, _] = world.network.address(1).octets();
     let mut cluster =
         TestBatonCluster::start(&world.registry, &directory.join("baton"), [x, y], programs.binaries.clone())?;
@@ -88,15 +86,9 @@ pub async fn build(
         lab.world.servers[0].run(&format!("SELECT pg_create_physical_replication_slot('{SLOT}', true)")).await?;
     }
 
-    let mut overrides = json!({ "vars": vars, "samples": { "replication": { "every": "1s" } } });
+    let overrides = json!({ "vars": vars, "samples": { "replication": { "every": "1s" } } });
     lab.write_group("observe")?;
-    if product_version > 1 {
-        lab.group_file.merge("replication: { synchronous: { count: 1 } }")?;
-    } else {
-        // With a lease, a new primary or a restarted agent has one second to reach a leader before the server is stopped.
-        // The machine's load would then decide the result of a cell.
-        overrides["lease"] = json!(null);
-    }
+    lab.group_file.merge("replication: { synchronous: { count: 1 } }")?;
     lab.group_file.apply_overrides(&lab.cluster, &overrides.to_string())?;
 
     let clients = PostgresWriteClients::start(&lab.world.servers, 0).await?;
@@ -125,10 +117,6 @@ async fn count_rows(server: &PostgresServer, source: &str) -> Result<i64> {
 }
 
 impl PostgresFixture {
-    fn is_version_1(&self) -> bool {
-        self.lab.world.product_version == 1
-    }
-
     fn servers(&self) -> &[PostgresServer] {
         &self.lab.world.servers
     }
@@ -140,7 +128,7 @@ impl PostgresFixture {
     /// Returns the state in which the runbook leaves the former primary, or `None` if the role does not move.
     fn former_primary(&self) -> Option<&'static str> {
         match self.runbook {
-            "switchover" | "switch-site" | "patch" | "return" => Some(REPLICATING),
+            "switchover" | "patch" => Some(REPLICATING),
             "failover" | "force" => Some(DETACHED),
             _ => None,
         }
@@ -151,11 +139,9 @@ impl PostgresFixture {
         if self.former_primary().is_some() { self.before.standby() } else { self.before.primary }
     }
 
-    /// Returns the number of synchronous standbys after the run. In version 1, a promotion turns synchronous
-    /// replication off, and only some runbooks turn it on again.
+    /// Returns the number of synchronous standbys after the run.
     fn final_synchronous_standbys(&self) -> usize {
         match self.runbook {
-            "failover" | "force" if self.is_version_1() => 0,
             "failover" | "force" => 1,
             _ => 2,
         }
@@ -202,26 +188,6 @@ impl PostgresFixture {
         primary.run_init_script("stop")?;
         fs::write(primary.data().join("standby.signal"), "")?;
         primary.run_init_script("start")
-    }
-
-    /// Aborts a switchover after the role has moved, and before the promotion.
-    fn abort_switchover_before_promotion(&self) -> Result<()> {
-        let (file, cluster) = (&self.lab.group_file, &self.lab.cluster);
-        let promotion = "      - { name: Promote the new primary, on: new.database, pg.promote:";
-        file.edit_product(cluster, "product.yaml", promotion, &format!("      - confirm: Promote\n{promotion}"))?;
-        // An automatic failover cannot use a runbook that waits for a confirmation.
-        file.apply_overrides(cluster, "automatic: null")?;
-        let run = start_run(cluster, &["switchover", NAME, "--to", MEMBERS[self.before.standby()]])?;
-        poll_until(SETUP_RUN_TIMEOUT, "the prompt before the promotion", || {
-            let view = cluster.json(&["show", &run])?;
-            ensure!(view["steps"].as_array().into_iter().flatten().any(|step| step["state"] == "waiting"), "{view}");
-            Ok(())
-        })?;
-        cluster.json(&["abort", &run, "--reason", "a test"])?;
-        poll_until(SETUP_RUN_TIMEOUT, "the end of the aborted switchover", || {
-            ensure!(cluster.json(&["show", &run])?["over"] == true, "{run} is still open");
-            Ok(())
-        })
     }
 
     /// Changes a setting that needs a restart, and that the standbys need before the primary.
@@ -293,8 +259,7 @@ impl RunbookFixture for PostgresFixture {
         let standby = MEMBERS[self.before.standby()];
         match self.runbook {
             "switchover" | "failover" => args(&[self.runbook, NAME, "--to", standby]),
-            "switch-site" | "patch" | "return" => args(&["run", NAME, self.runbook, "--to", standby]),
-            "force" if self.is_version_1() => args(&["run", NAME, "force", "--to", standby, ACCEPT_DATA_LOSS]),
+            "patch" => args(&["run", NAME, self.runbook, "--to", standby]),
             "force" => args(&["failover", NAME, "--to", standby, ACCEPT_DATA_LOSS]),
             "copy-slots" => args(&["run", NAME, "copy-slots", "-i", &format!("member={standby}")]),
             "rejoin" => args(&["run", NAME, "rejoin", "-i", &format!("member={standby}"), ACCEPT_DATA_LOSS]),
@@ -359,7 +324,7 @@ impl RunbookFixture for PostgresFixture {
 
     /// Planned work needs a primary. If it has restarted as a standby, the rollback halts and says to run `start`.
     async fn prepare_repeated_run(&mut self) -> Result<()> {
-        if matches!(self.runbook, "switchover" | "switch-site" | "patch" | "restart" | "rotate-password") {
+        if matches!(self.runbook, "switchover" | "patch" | "restart" | "rotate-password") {
             if !self.servers()[self.before.primary].is_writable().await? {
                 self.run(&["run", NAME, "start"]).await?;
             }
@@ -379,7 +344,7 @@ impl RunbookFixture for PostgresFixture {
             }
         }
         // A self-healing group silently leaves out a standby that is down, and expects a repair to add it again.
-        if self.final_synchronous_standbys() == 2 && (!self.is_version_1() || !faults.is_empty()) {
+        if self.final_synchronous_standbys() == 2 {
             self.servers()[primary].wait_for_standbys(2).await?;
             self.run(&["run", NAME, "synchronous"]).await?;
         }
@@ -400,7 +365,6 @@ impl RunbookFixture for PostgresFixture {
             "start" => self.restart_primary_as_standby()?,
             "restart" => self.raise_connection_limit().await?,
             "rotate-password" => self.store_new_password().await?,
-            "return" => self.abort_switchover_before_promotion()?,
             _ => {}
         }
         (self.before, self.since) = (InitialRoles::read(&self.lab.cluster, NAME)?, Instant::now());

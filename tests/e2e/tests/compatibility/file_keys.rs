@@ -74,7 +74,7 @@ fn level_of(file: &str) -> FeatureLevel {
     let source = json!({ "path": "file.yaml", "text": file });
     let definition = json!({ "members": [], "first_primary": "a", "hosts": [], "source": source, "runbooks": {} });
     let definition: GroupDefinition = serde_json::from_value(definition).expect("a group definition");
-    required_level(&definition).unwrap_or_default()
+    required_level(&definition)
 }
 
 /// Returns a file for each key that only the `current` schema has, but that a cluster at `level` would store.
@@ -83,23 +83,18 @@ fn ungated_files(current: &Value, released: &Value, level: FeatureLevel) -> Vec<
 }
 
 #[test]
-fn keys_unknown_to_a_release_require_a_higher_level() {
-    let releases = RecordedRelease::recorded();
-    let recorded = releases.iter().filter_map(|release| fs::read(release.unpacked().path().join(SCHEMAS_FILE)).ok());
-    let recorded: Vec<Value> = recorded.map(|bytes| serde_json::from_slice(&bytes).expect("JSON")).collect();
-    assert!(!recorded.is_empty(), "no recording has {SCHEMAS_FILE}");
-
-    for schemas in recorded {
-        let level: FeatureLevel = serde_json::from_value(schemas["level"].clone()).expect("a feature level");
-        for (kind, current) in [("group", group_schema()), ("runbook", runbook_schema())] {
-            let files = ungated_files(&current, &schemas[kind], level);
-            assert!(
-                files.is_empty(),
-                "coordinators of feature level {level} cannot read these {kind} files:\n{}\nAdd an action's parameter \
+fn keys_unknown_to_newest_release_require_a_higher_level() {
+    let bytes = fs::read(RecordedRelease::newest().unpacked().path().join(SCHEMAS_FILE)).expect("its schemas");
+    let schemas: Value = serde_json::from_slice(&bytes).expect("JSON");
+    let level: FeatureLevel = serde_json::from_value(schemas["level"].clone()).expect("a feature level");
+    for (kind, current) in [("group", group_schema()), ("runbook", runbook_schema())] {
+        let files = ungated_files(&current, &schemas[kind], level);
+        assert!(
+            files.is_empty(),
+            "coordinators of feature level {level} cannot read these {kind} files:\n{}\nAdd an action's parameter \
                  to `parameter_levels` in its spec, and any other key to `syntax_level` in validate_runbooks.rs.",
-                files.join("\n")
-            );
-        }
+            files.join("\n")
+        );
     }
 }
 
@@ -108,12 +103,12 @@ fn only_new_keys_without_a_level_are_reported() {
     let current = runbook_schema();
     let mut released = current.clone();
     let step_keys = released["$defs"]["Step"]["properties"].as_object_mut().expect("the keys of a step");
-    for key in ["independent", "pg.restart", "confirm"] {
+    for key in ["pg.finish_shutdown", "confirm"] {
         step_keys.remove(key).expect("a key of a step");
     }
 
     assert_eq!(
-        ungated_files(&current, &released, FeatureLevel(7)),
+        ungated_files(&current, &released, FeatureLevel::OLDEST_LIVE),
         [
             r#"{"prechecks":[{"confirm":{}}]}"#,
             r#"{"prechecks":[{"together":[{"confirm":{}}]}]}"#,

@@ -11,7 +11,7 @@ use std::{
 use baton_lab::cluster::BatonBinaries;
 use baton_system_tests::CommandOutput;
 
-use crate::{RecordedRelease, products};
+use crate::{RecordedRelease, products, upgrade_steps};
 
 fn run(program: &Path, args: &[&str], directory: &Path) -> CommandOutput {
     CommandOutput::of(Command::new(program).args(args).current_dir(directory).output().expect("run the program"))
@@ -30,26 +30,10 @@ pub fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The upgrade step of 0.6.0 for the first release's Data Mover group. It holds data, and has no sample that could
-/// measure a `max_data_loss`.
-pub fn set_data_mover_to_observe(root: &Path) {
-    let file = root.join("deploy/runbooks/teradata-data-mover/group.yaml");
-    if file.exists() {
-        let text = fs::read_to_string(&file).expect("a group file");
-        fs::write(&file, text.replace("\n  mode: on\n", "\n  mode: observe\n")).expect("written");
-    }
-}
-
 fn validate_groups_and_runbooks(release: &RecordedRelease) {
     let programs = BatonBinaries::locate().expect("the programs are built");
     let root = release.unpacked();
-    // The upgrade step of 0.6.0 for a group whose automatic failover has no proof.
-    let kiln = root.path().join("groups/kiln.yaml");
-    if kiln.exists() {
-        let text = std::fs::read_to_string(&kiln).expect("a group file");
-        std::fs::write(&kiln, text + "stateless: true\n").expect("written");
-    }
-    set_data_mover_to_observe(root.path());
+    upgrade_steps::update_files(root.path());
 
     let mut files = [
         files_with_suffix(&root.path().join("deploy"), ".yaml"),

@@ -2,7 +2,7 @@
 //! state as the release that wrote them.
 //!
 //! This matters during a rolling upgrade, when coordinators of two versions run together. Their state must be
-//! identical. That includes the audit trail's latest digest, which depends on every log entry.
+//! identical, apart from the wording of messages that levels 1 to 6 have stored. That includes the audit trail's latest digest, which depends on every log entry.
 
 use std::{
     path::Path,
@@ -16,6 +16,7 @@ use baton_engine::{
 };
 use baton_log::{AppliedEntry, RaftApplication, RaftLog, RaftOptions, StorageOptions};
 use baton_system_tests::eventually;
+use baton_test_kit::json::blank_sentences;
 use serde_json::Value;
 
 use crate::{
@@ -85,11 +86,12 @@ fn assert_replay_reaches_snapshot(cluster: &Path, number: u64) -> (ReplicatedSta
     let snapshot = contents.snapshot.expect("a snapshot");
     let recorded_state = codec::decode_state(&snapshot).expect("the snapshot is understood");
 
-    let mut state = ReplicatedState::default();
+    let (mut state, mut has_earlier_wording) = (ReplicatedState::default(), false);
     for (position, payload) in
         full_log.entries.iter().take_while(|(position, _)| position.index <= recorded_state.index)
     {
         apply(&mut state, *position, &codec::decode_proposal(payload).expect("an entry is understood"));
+        has_earlier_wording |= state.level.0 < 7 && !state.groups.is_empty();
     }
 
     let source = format!("c{number} in {}", cluster.display());
@@ -105,7 +107,11 @@ fn assert_replay_reaches_snapshot(cluster: &Path, number: u64) -> (ReplicatedSta
         (recorded_state.index, &recorded_state.audit),
         "the audit head of {source}"
     );
-    assert!(state == recorded_state, "{source} has another state after entry {}", recorded_state.index);
+    let [mut recorded, mut current] = [&recorded_state, &state].map(|own| document(&codec::encode_state(own)));
+    if has_earlier_wording {
+        [&mut recorded, &mut current].into_iter().for_each(blank_sentences);
+    }
+    assert!(current == recorded, "{source} has another state after entry {}", recorded_state.index);
     (state, contents.entries.len())
 }
 

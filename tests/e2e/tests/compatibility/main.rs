@@ -11,7 +11,8 @@
 //! 99d06aab, it contains the logs of the earlier recordings after an upgrade to the release.
 //!
 //! `commands.txt` lists command lines that users' scripts may contain. `answers.json` holds the responses that the
-//! release's own binaries gave for this data, and `descriptors.bin` holds their protobuf descriptors.
+//! release's own binaries gave for this data. Only the newest release has `descriptors.bin`, with its protobuf
+//! descriptors, and `manual.tar.gz`.
 //!
 //! The recorded keys belong to a CA that is trusted nowhere else. Its certificates are valid for a hundred years.
 
@@ -23,6 +24,7 @@ mod comparison;
 mod emergency;
 mod file_keys;
 mod files;
+mod floor;
 mod installation;
 mod journals;
 mod logs;
@@ -34,6 +36,7 @@ mod record;
 mod recovery;
 mod replay;
 mod unattended;
+mod upgrade_steps;
 mod upgraded;
 
 use std::{
@@ -87,7 +90,7 @@ impl RecordedRelease {
 
     pub fn commands(&self) -> Vec<RecordedCommandLine> {
         let text = fs::read_to_string(self.directory.join("commands.txt")).expect("read commands.txt");
-        RecordedCommandLine::all(&text)
+        RecordedCommandLine::all(&upgrade_steps::update_commands(&text))
     }
 
     /// Unpacks the release's files into a temporary directory.

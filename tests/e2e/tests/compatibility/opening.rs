@@ -16,26 +16,25 @@ use crate::{
     comparison::{ResponseComparisonMode, incompatibilities},
     installation::RecordedInstallation,
     replay::{ResponseComparisonCallback, replay_requests},
+    upgrade_steps,
 };
 
 /// The total time, across all requests, to wait for responses to match the recording.
 const MATCH_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-fn descriptors(release: &RecordedRelease) -> DescriptorPool {
-    let bytes = fs::read(release.descriptors()).expect("its descriptors");
+fn descriptors() -> DescriptorPool {
+    let bytes = fs::read(RecordedRelease::newest().descriptors()).expect("its descriptors");
     DescriptorPool::decode(bytes.as_slice()).expect("descriptors")
 }
 
 #[test]
-fn grpc_schema_stays_compatible_with_all_releases() {
+fn grpc_schema_stays_compatible_with_newest_release() {
     let current = DescriptorPool::decode(baton_proto::DESCRIPTORS).expect("decode the current descriptors");
-    for release in RecordedRelease::recorded() {
-        let previous = descriptors(&release);
-        assert!(previous.services().len() >= 3, "Baton's services");
-        let lines = calls::breaking_changes(&previous, &current);
-        assert!(lines.is_empty(), "{}", lines.join("\n"));
-    }
+    let previous = descriptors();
+    assert!(previous.services().len() >= 3, "Baton's services");
+    let lines = calls::breaking_changes(&previous, &current);
+    assert!(lines.is_empty(), "{}", lines.join("\n"));
 }
 
 /// The differences between the current responses and those recorded from an earlier release. They are printed on any
@@ -91,6 +90,9 @@ fn remove_new_records(document: &mut Value) {
 fn replay_on_recorded_data(release: &RecordedRelease) {
     let text = fs::read_to_string(release.answers()).expect("its answers");
     let mut recorded: Vec<Value> = serde_json::from_str(&text).expect("JSON");
+    for previous in &mut recorded {
+        previous["question"] = upgrade_steps::update_commands(previous["question"].as_str().expect("a request")).into();
+    }
     // Do not compare the warnings of the group `shop`. Its only recorded warning is temporary: it says that the
     // replication status is outdated, and disappears at the next status check. Warnings are still compared for the
     // group `books`.
@@ -99,7 +101,7 @@ fn replay_on_recorded_data(release: &RecordedRelease) {
     }
     // Replace the recorded message for a missed scheduled run with its current wording. The change does not break
     // compatibility: the message is not read from old data, but written when the backup is restored.
-    for previous in recorded.iter_mut().filter(|previous| previous["question"] == "the backup: baton bookings") {
+    for previous in recorded.iter_mut().filter(|previous| previous["question"] == "the backup: baton schedule list") {
         for booking in previous["answer"]["stdout"].as_array_mut().expect("a list of bookings") {
             if booking["missed"] == "the cluster has begun anew: see what was done meanwhile" {
                 booking["missed"] =
@@ -111,7 +113,11 @@ fn replay_on_recorded_data(release: &RecordedRelease) {
     // because of a maintenance window.
     for previous in &mut recorded {
         if previous["question"].as_str().is_some_and(|question| question.starts_with("the plans of ")) {
-            previous["answer"].as_object_mut().expect("exit codes by runbook").retain(|_, code| *code == 0);
+            let plans = previous["answer"].as_object_mut().expect("exit codes by runbook");
+            let is_postgresql_1 = upgrade_steps::MERGED_RUNBOOKS.iter().all(|runbook| plans.contains_key(*runbook));
+            plans.retain(|runbook, code| {
+                *code == 0 && !(is_postgresql_1 && upgrade_steps::MERGED_RUNBOOKS.contains(&runbook.as_str()))
+            });
         }
     }
     recorded.iter_mut().for_each(remove_sample_timing);
@@ -152,12 +158,7 @@ fn replay_on_recorded_data(release: &RecordedRelease) {
             waited += if lines.is_empty() { Duration::ZERO } else { started.elapsed() };
             differences.0.extend(lines.into_iter().map(|line| format!("{query}: {line}")));
         };
-    replay_requests(
-        &mut installation,
-        &descriptors(release),
-        &RecordedCommandLine::plans(&release.commands()),
-        observe,
-    );
+    replay_requests(&mut installation, &descriptors(), &RecordedCommandLine::plans(&release.commands()), observe);
     assert!(differences.0.is_empty(), "{} of {}", differences.0.len(), release.directory.display());
     assert_eq!(recorded.next(), None, "every recorded request must be replayed, in the recorded sequence");
 }

@@ -63,9 +63,9 @@ pub fn record(installation: &RecordedInstallation) {
     });
 
     wait_for(installation, &["show", "kiosk-1"], "the scheduled run has succeeded", |run| run["phase"] == "succeeded");
-    installation.succeed(&["drill", "put-off", "kiosk", "-r", "end of the year"]);
+    installation.succeed(&["drill", "postpone", "kiosk", "-r", "end of the year"]);
     installation.succeed(&["switchover", "kiosk", "--yes", "--at", "2099-01-01 00:00", "-r", "a mistake"]);
-    installation.succeed(&["unbook", "kiosk", "-r", "wrong year"]);
+    installation.succeed(&["schedule", "cancel", "kiosk", "-r", "wrong year"]);
     installation.succeed(&[
         "switchover",
         "kiosk",
@@ -143,7 +143,7 @@ pub fn check_stored(installation: &RecordedInstallation, observe: ResponseCompar
         "status attic",
         "show depot-1",
         "show kiosk-1",
-        "bookings",
+        "schedule list",
         "drill",
         "--identity operators/shift runs",
         "--identity operators/shift status shop",
@@ -151,7 +151,7 @@ pub fn check_stored(installation: &RecordedInstallation, observe: ResponseCompar
     ] {
         check_command(installation, ResponseComparisonMode::Value, line, observe);
     }
-    for line in ["notices", "audit head", "report depot-1 --to report.html"] {
+    for line in ["notifications", "audit head", "report depot-1 --to report.html"] {
         check_command(installation, ResponseComparisonMode::Type, line, observe);
     }
     let quarter =
@@ -166,7 +166,7 @@ pub fn check_stored(installation: &RecordedInstallation, observe: ResponseCompar
         notifications(installation, "pager")
             .into_iter()
             .next()
-            .ok_or_else(|| installation.document(&["notices"]).to_string())
+            .ok_or_else(|| installation.document(&["notifications"]).to_string())
     });
     observe(ResponseComparisonMode::Value, "the pending notification".to_owned(), &|| delivered.clone());
 }
@@ -196,8 +196,8 @@ pub fn check_changes(installation: &RecordedInstallation, observe: ResponseCompa
         "--identity operators/shift switchover kiosk --yes --detach -r now",
         "watch kiosk-2",
         "unbook stall -r seen",
-        "drill put-off kiosk -r again",
-        "notices test journal",
+        "drill postpone kiosk -r again",
+        "notifications test journal",
         "apply ../groups/access.yaml ../groups/notices.yaml -r again",
         "apply ../groups/attic.yaml -r again",
         "revoke operator/later -r expired",
@@ -233,7 +233,7 @@ fn run_scheduled_by_earlier_release_starts_when_due() {
             if run["phase"] == "succeeded" {
                 Ok(())
             } else {
-                Err(format!("{run} {}", installation.document(&["bookings"])))
+                Err(format!("{run} {}", installation.document(&["schedule", "list"])))
             }
         });
         assert_eq!(fs::read_to_string(installation.file("db1", "kiosk")).expect("the run's effect"), "scheduled\n");

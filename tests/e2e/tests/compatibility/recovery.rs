@@ -66,12 +66,15 @@ fn check_restored_cluster(installation: &RecordedInstallation, source: &str, obs
         let summary = |group: &Value| json!([group["name"], group["primary"], group["unsettled"].is_null()]);
         status["groups"].as_array().into_iter().flatten().map(summary).collect()
     });
-    for line in
-        ["bookings", "show depot-1", "--identity operators/shift status shop", "--identity operators/former status"]
-    {
+    for line in [
+        "schedule list",
+        "show depot-1",
+        "--identity operators/shift status shop",
+        "--identity operators/former status",
+    ] {
         check_command(installation, ResponseComparisonMode::Value, line, &mut observe);
     }
-    for line in ["cluster members", "notices"] {
+    for line in ["cluster members", "notifications"] {
         check_command(installation, ResponseComparisonMode::Type, line, &mut observe);
     }
     for line in ["run stall paint --yes --detach", "cluster confirm-primary stall a --anyway -r checked"] {

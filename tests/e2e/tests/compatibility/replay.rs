@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use crate::{
     automation,
     comparison::ResponseComparisonMode,
-    emergency, files,
+    emergency,
     installation::{HOSTS, RecordedInstallation},
-    operations, postgresql_1, products, recovery, unattended,
+    operations, postgresql_1, products, recovery, unattended, upgrade_steps,
 };
 
 /// A callback that records a response or compares it with the recording. It receives the comparison mode, the request's
@@ -67,6 +67,7 @@ pub fn replay_requests(
     if emergency::is_recorded(installation) {
         emergency::check_changes(installation, observe);
     }
+    upgrade_steps::update_files(installation.root());
     products::check(installation, observe);
     check_shipped_runbooks_plan(installation, shipped, observe);
     if has_operations {
@@ -353,8 +354,6 @@ fn check_shipped_runbooks_plan(
     shipped: &[Vec<String>],
     observe: ResponseComparisonCallback<'_>,
 ) {
-    files::set_data_mover_to_observe(installation.root());
-
     let mut groups: Vec<String> = Vec::new();
     for product in fs::read_dir(installation.root().join("deploy/runbooks")).expect("the release's files").flatten() {
         let files = fs::read_dir(product.path()).expect("a product's files").flatten().map(|file| file.path());

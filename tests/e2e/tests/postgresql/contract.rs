@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use baton_lab::{
     cluster::{BatonBinaries, TestBatonCluster},
     packages,
-    postgresql::{NAME, PRODUCT_VERSION, PostgresServersWithBaton, PostgresTestServers},
+    postgresql::{NAME, PostgresServersWithBaton, PostgresTestServers},
 };
 use baton_system_tests::contract::{self, Case, Loss, ProductLab};
 
@@ -29,24 +29,21 @@ macro_rules! product_tests {
 }
 
 product_tests! {
-    version_1: (1, false),
-    version_1_self_healing: (1, true),
-    newest: (super::PRODUCT_VERSION, false),
-    newest_synchronous: (super::PRODUCT_VERSION, true),
+    newest: false,
+    newest_synchronous: true,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn protection_is_restored_after_losing_the_server() {
-    check_contract((PRODUCT_VERSION, false), Case::Failover(Loss::Server)).await.expect("the contract holds");
+    check_contract(false, Case::Failover(Loss::Server)).await.expect("the contract holds");
 }
 
-async fn check_contract((version, self_healing): (u32, bool), case: Case) -> Result<()> {
+async fn check_contract(self_healing: bool, case: Case) -> Result<()> {
     baton_platform::tls::install_crypto_provider();
     let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await?;
     // The postgres user needs access to the directory.
     let directory = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir()?;
-    let mut servers = PostgresTestServers::build(directory.path(), &programs).await?;
-    servers.product_version = version;
+    let servers = PostgresTestServers::build(directory.path(), &programs).await?;
     servers.servers[0].run("CREATE TABLE commits (number bigint)").await?;
     let pair = PostgresServersWithBaton::take_over(servers, directory.path(), BatonBinaries::locate()?, |_| {})?;
     let settings = format!("{{ vars: {{ self_healing: {self_healing} }}, automatic: {{ mode: off }} }}");
@@ -83,15 +80,7 @@ impl ProductLab for Lab {
     async fn restart(&mut self, member: usize, loss: Loss) -> Result<()> {
         match loss {
             Loss::Server => Ok(()),
-            Loss::Host => {
-                // Version 1 leaves it to the boot or the operator to start the target of a failover.
-                let [own, other] = [member, 1 - member].map(|member| &self.pair.world.servers[member]);
-                if self.pair.world.product_version == 1 && other.postmaster().is_none() {
-                    std::fs::write(own.data().join("standby.signal"), "")?;
-                    own.boot()?;
-                }
-                self.pair.boot(member)
-            }
+            Loss::Host => self.pair.boot(member),
         }
     }
 

@@ -37,7 +37,6 @@ mod witness;
 mod workload;
 
 mod long {
-    mod aliases;
     mod crash_loops;
     mod closed_port;
     mod damaged_servers;

@@ -60,7 +60,7 @@ fn with_cluster(standbys: u8, test: impl FnOnce(&mut PostgresTestCluster) -> Res
     run_on_cluster(PRODUCT_VERSION, standbys, test);
 }
 
-/// Like [`with_cluster`], for what only `postgresql@1` has: a stored proof, the runbook `force`, and automatic failover
+/// Like [`with_cluster`], for what only a stored group of `postgresql@1` has: a stored proof, the runbook `force`, and automatic failover
 /// without repairs.
 fn with_version_1_cluster(standbys: u8, test: impl FnOnce(&mut PostgresTestCluster) -> Result<()>) {
     run_on_cluster(1, standbys, test);

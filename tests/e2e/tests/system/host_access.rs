@@ -158,7 +158,7 @@ fn scheduled_run_is_dropped_when_host_access_is_revoked() {
     let _leftovers = [0, 1, 2].map(|number| crate::clocks::restart_with_clock(&mut world, number, "+600"));
     eventually("the scheduled run is dropped", || {
         assert!(!world.path("test-shop.ran").exists(), "the run has started");
-        let bookings = world.baton(&["bookings", "-o", "json"]).stdout;
+        let bookings = world.baton(&["schedule", "list", "-o", "json"]).stdout;
         if bookings.contains("team may not use host db1") { Ok(()) } else { Err(bookings) }
     });
 }

@@ -97,7 +97,7 @@ fn notifications_reach_every_channel_despite_leader_crash() {
         assert!(delivered.values().all(|ids| ids.len() == 1), "duplicates must have the same id: {delivered:#?}");
     }
     eventually("all deliveries are recorded", || {
-        let view = world.cluster.json(&["notices"]).map_err(|error| format!("{error:#}"))?;
+        let view = world.cluster.json(&["notifications"]).map_err(|error| format!("{error:#}"))?;
         let channels = view["channels"].as_array().cloned().unwrap_or_default();
         let is_delivered = |channel: &Value| channel["owed"] == 0 && channel["heard"]["says"].is_string();
         if channels.len() == 3 && channels.iter().all(is_delivered) { Ok(()) } else { Err(view.to_string()) }

@@ -58,7 +58,7 @@ fn stored_files_are_read_back_and_apply_unchanged() {
 fn copied_runbooks_are_replaced_by_product_after_readable_diff() {
     let world = TestInstallation::start(&[]);
     let released = tempfile::tempdir().expect("a directory");
-    products::unpack_released("deploy/runbooks/postgresql", released.path());
+    products::unpack_released("cb1120f4", "deploy/runbooks/postgresql", released.path());
     for (name, path) in products::list(released.path()) {
         world.write(&name, &fs::read_to_string(path).expect("a released file").replace("10.0.0.", "127.0.0."));
     }
@@ -70,7 +70,7 @@ fn copied_runbooks_are_replaced_by_product_after_readable_diff() {
         assert!(warned.starts_with("warning: orders: BTN-0023 runbook switchover is a copy of"), "{warned}");
     }
 
-    let short = repository::read("deploy/products/postgresql/1/example.yaml");
+    let short = repository::read("deploy/products/postgresql/2/example.yaml");
     let short = format!("# Ours\n\n{}", short.replace("10.0.0.", "127.0.0."));
     world.write("orders.yaml", &short);
     let diff = baton(&world, &["apply", "orders.yaml", "--dry-run"]).stdout;

@@ -196,7 +196,7 @@ impl LeaseModelCommittedState {
     }
 
     pub fn is_suspended(&self, host: usize) -> bool {
-        let supervision = || assign::supervision(self.group(), self.0.level, &host_name(host), None);
+        let supervision = || assign::supervision(self.group(), &host_name(host), None);
         // The first check only saves time.
         !self.group().suspension.hosts.is_empty() && supervision().suspension == LeaseSuspension::Granted
     }

@@ -47,12 +47,11 @@ pub fn generate_plain_files(baton: &Path, to: &Path) {
     run(Command::new(repository::path("deploy/package/plain-files")).arg(baton).arg(to));
 }
 
-/// Unpacks a directory of release cb1120f4, such as `deploy/runbooks/postgresql`, into the existing directory `to`.
-/// Sites have copies of that release's plain files, which are not generated and differ from today's.
-pub fn unpack_released(directory: &str, to: &Path) {
+/// Unpacks a directory of a release's record, such as `deploy/runbooks/postgresql`, into the existing directory `to`.
+pub fn unpack_released(release: &str, directory: &str, to: &Path) {
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--no-same-owner", &format!("--strip-components={}", directory.split('/').count())]);
-    tar.arg("--file").arg(repository::path("tests/e2e/releases/cb1120f4/record.tar.gz"));
+    tar.arg("--file").arg(repository::path(format!("tests/e2e/releases/{release}/record.tar.gz")));
     run(tar.arg("--directory").arg(to).arg(directory));
 }
 

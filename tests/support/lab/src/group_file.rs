@@ -80,6 +80,14 @@ impl LabGroupFile {
         self.apply(cluster, "halt instead of rolling back")
     }
 
+    /// Makes the last released `postgresql@1` the group's own copy of its product. Sites still have stored groups of it.
+    pub fn copy_postgresql_1(&self) -> Result<()> {
+        let directory = self.path.with_extension("product");
+        fs::create_dir_all(&directory)?;
+        baton_test_kit::products::unpack_released("99d06aab", "deploy/products/postgresql/1", &directory);
+        Ok(())
+    }
+
     /// Returns the directory of the group's own copy of its product. Exports the product if the group has no copy.
     fn export_product(&self, cluster: &TestBatonCluster) -> Result<PathBuf> {
         let directory = self.path.with_extension("product");

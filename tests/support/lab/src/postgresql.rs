@@ -51,6 +51,11 @@ pub struct PostgresTestServers {
     version: u32,
 }
 
+/// Returns what a group file lists under `use`. Version 1 needs [`LabGroupFile::copy_postgresql_1`].
+pub fn product_reference(version: u32) -> String {
+    if version == 1 { "./group.product".to_owned() } else { format!("postgresql@{version}") }
+}
+
 impl PostgresTestServers {
     /// Builds a primary and one standby.
     pub async fn build(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
@@ -146,7 +151,7 @@ impl PostgresTestServers {
         }
         format!(
             r#"group: {NAME}
-use: postgresql@{product_version}
+use: {product}
 primary: a1
 members:{members}
 hosts:{hosts}
@@ -155,7 +160,7 @@ components:
   writes:
     probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }}
 "#,
-            product_version = self.product_version,
+            product = product_reference(self.product_version),
             version = self.version,
             bin_dir = self.client_programs,
             port = self.servers[0].port,
@@ -248,6 +253,9 @@ impl PostgresServersWithBaton {
 
     /// Writes the group file without applying it. `mode` is the automatic failover mode.
     pub fn write_group(&self, mode: &str) -> Result<()> {
+        if self.world.product_version == 1 {
+            self.group_file.copy_postgresql_1()?;
+        }
         self.group_file.write(&self.world.group_text(mode))
     }
 

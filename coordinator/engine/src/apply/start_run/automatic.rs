@@ -3,7 +3,7 @@
 
 use baton_model::{author::ChangeActor, outcome::Fault, plan::ExecutionPlan, time::TimeSpan};
 
-use crate::{level::GatedClusterFeature, state::ReplicatedState};
+use crate::state::ReplicatedState;
 
 use super::super::{LogApplyContext, group_not_found};
 
@@ -19,86 +19,43 @@ pub(super) fn check_automatic_start(
         return refuse(
             btn::NOT_A_COORDINATOR,
             format!("{} asked for an automatic failover of {name}.", context.author.who),
-            text!(
-                context.level,
-                automatic_by_operator_remedy,
-                "Only coordinators can start an automatic failover. Start the runbook manually."
-            ),
+            "Only coordinators can start an automatic failover. Start the runbook manually.".to_owned(),
         );
     }
     let Some(rule) = group.definition.automatic.as_ref().filter(|rule| rule.runbook == plan.runbook) else {
         return refuse(
             btn::RUNBOOK_NOT_AUTOMATIC,
-            text!(
-                context.level,
-                automatic_not_configured,
-                "group {name} is not configured to start {runbook} automatically.",
-                name,
-                runbook = plan.runbook
-            ),
-            text!(
-                context.level,
-                automatic_not_configured_remedy,
-                "Change \"automatic\" in the group file and apply it."
-            ),
+            format!("group {name} is not configured to start {runbook} automatically.", runbook = plan.runbook),
+            "Change \"automatic\" in the group file and apply it.".to_owned(),
         );
     };
     if let Some(paused) = &group.automatic.paused {
         return refuse(
             btn::AUTOMATIC_PAUSED,
             format!("automatic failover of {name} is paused by {}: {}.", paused.who, paused.why),
-            text!(context.level, automatic_paused_remedy, "Resume it with \"baton auto resume {name}\".", name),
+            format!("Resume it with \"baton auto resume {name}\"."),
         );
     }
     if let Some(limited) = &group.automatic.limited {
         return refuse(
             btn::AUTOMATIC_DISARMED,
-            match state.level.has(GatedClusterFeature::DetailedHistory) {
-                true => {
-                    text!(
-                        context.level,
-                        automatic_disarmed,
-                        "automatic failover of {name} has been disarmed since the automatic run {run} ({cause}).",
-                        name,
-                        run = limited.by,
-                        cause = limited.why
-                    )
-                }
-                false => {
-                    format!(
-                        released!(automatic_disarmed_before_level_4),
-                        name = name,
-                        run = limited.by,
-                        cause = limited.why
-                    )
-                }
-            },
-            text!(
-                context.level,
-                automatic_disarmed_remedy,
-                "Fail back, or rearm it with \"baton auto rearm {name} --reason …\".",
-                name
+            format!(
+                "automatic failover of {name} has been disarmed since the automatic run {} ({}).",
+                limited.by, limited.why
             ),
+            format!("Fail back, or rearm it with \"baton auto rearm {name} --reason …\"."),
         );
     }
     if let Some(remaining) = group.automatic.remaining_cooldown(rule.cooldown, context.author.when) {
         let since = TimeSpan(rule.cooldown.0 - remaining.0);
         return refuse(
             btn::AUTOMATIC_COOLDOWN,
-            text!(
-                context.level,
-                automatic_cooldown,
+            format!(
                 "automatic failover of {name} is in its cooldown of {cooldown}: the last automatic run started \
                  {since} ago.",
-                name,
-                since,
                 cooldown = rule.cooldown
             ),
-            text!(
-                context.level,
-                automatic_cooldown_remedy,
-                "Wait until the cooldown ends, or start the runbook manually."
-            ),
+            "Wait until the cooldown ends, or start the runbook manually.".to_owned(),
         );
     }
     Ok(())

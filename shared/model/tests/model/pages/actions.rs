@@ -193,7 +193,6 @@ impl ReferenceRenderer {
             properties.push("- Repeatable: yes.".to_owned());
         }
         properties.extend(documented.lines().map(str::to_owned));
-        properties.extend((entry.spec.level > 1).then(|| format!("- Feature level: {}.", entry.spec.level)));
         let section = join_paragraphs([
             format!("## {}", entry.spec.name),
             summary.to_owned(),

@@ -75,7 +75,14 @@ fn mariadb_is_discovered_only_as_the_policy_allows() {
 /// Sends a query without first asking whether the host allows discovery, as `baton init` does.
 async fn query_directly(world: &TestInstallation, host: &str, address: &str) -> Value {
     let (user, secret) = ("baton".to_owned(), "mariadb".to_owned());
-    let query = DiscoveryQuery::MariaDb { host: address.to_owned(), port: None, user, secret };
+    let query = DiscoveryQuery::MySqlState {
+        flavor: baton_model::database::mysql::MySqlFlavor::MariaDb,
+        bin_dir: None,
+        host: address.to_owned(),
+        port: None,
+        user,
+        secret,
+    };
     let request =
         GetRequest { kind: "discovery".to_owned(), name: format!("{host} {}", json!(query)), allow_stale: false };
     let mut client =

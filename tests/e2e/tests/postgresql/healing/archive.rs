@@ -330,7 +330,7 @@ mod long {
     #[test]
     fn archive_is_complete_although_old_primary_never_returns() {
         let archive = Archive::new(Tool::Copy).expect("an archive");
-        with_group(&HealingOptions { product_version: 1, ..archive.options() }, |group| {
+        with_group(&archive.options(), |group| {
             archive.take_backup(group)?;
             set_fault(&group.servers[0].home, Some(FAULTS[0]))?;
             (0..3).try_for_each(|_| switch_wal(group, 0))?;

@@ -190,7 +190,7 @@ mod long {
 
     #[test]
     fn rewind_keeps_logs_and_the_hosts_own_files() {
-        let options = HealingOptions { product_version: 1, ..HealingOptions::with_overrides(NO_RESTART) };
+        let options = HealingOptions::with_overrides(NO_RESTART);
         with_group(&options, |group| {
             let files = ["log/postgresql.log", "conf.d/site.conf", "tls/db.key"];
             for (server, file) in

@@ -11,7 +11,7 @@ use super::{PostgresTestCluster, with_version_1_cluster};
 fn apply_copies(cluster: &PostgresTestCluster) -> Result<()> {
     let directory = cluster.directory.path().join("copies");
     fs::create_dir(&directory)?;
-    products::unpack_released("deploy/runbooks/postgresql", &directory);
+    products::unpack_released("cb1120f4", "deploy/runbooks/postgresql", &directory);
     for (_, path) in products::list(&directory) {
         // The servers share a machine, so each host needs its own `server`.
         let text = fs::read_to_string(&path)?.replace("${vars.server}", "${host.vars.server}");

@@ -108,7 +108,7 @@ mod long {
             let (file, baton) = (&cluster.lab.group_file, &cluster.lab.cluster);
             cluster.write_group("on")?;
             // An override would replace the whole command, and the product's own probe would not be tested.
-            file.edit_product(baton, "version-2.yaml", r#"-t, "3""#, r#"-t, "2""#)?;
+            file.edit_product(baton, "product.yaml", r#"-t, "3""#, r#"-t, "2""#)?;
             // During the grace period after a run, this repair would compete with the failover.
             file.merge("automatic: { repairs: { start: null } }")?;
             file.apply_overrides(baton, "components: { answers: { every: 200ms } }")?;

@@ -24,9 +24,9 @@ hooks:
   fence: [{ name: Fail, on: new.database, timeout: 1s, wait.tcp: { host: 127.0.0.1, port: 1 } }]
 ";
 
-/// The first version has no repairs, which would hide the states that this test checks.
+/// This version has a lease.
 fn example() -> String {
-    EXAMPLE.replace("postgresql@3", "postgresql@1")
+    EXAMPLE.replace("postgresql@3", "postgresql@2")
 }
 
 fn apply(world: &VirtualHostTestEnvironment, group: &str) -> Result<()> {

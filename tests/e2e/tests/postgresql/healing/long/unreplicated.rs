@@ -52,11 +52,6 @@ fn switchover_is_refused_until_table_and_slot_are_disposable() {
     check_refusals(HealingOptions::pair());
 }
 
-#[test]
-fn version_1_refuses_a_switchover_for_table_and_slot() {
-    check_refusals(HealingOptions { is_self_healing: false, is_automatic: false, ..HealingOptions::pair() });
-}
-
 /// Makes only the standby verify its upstream. Returns the root certificate.
 fn verify_replication(group: &HealingGroup) -> Result<PathBuf> {
     let [certificate, key] = ["tls.crt", "tls.key"].map(|name| group.servers[0].home.join(name));

@@ -192,8 +192,7 @@ fn install_release(site: &TutorialSite) -> Result<()> {
     site.run(&format!("dpkg-deb --extract {released}/baton_*.deb .released"))?;
     let baton = ".released/usr/bin/baton";
     site.run(&format!("{baton} cluster init db1 db2 witness --agents db1,db2"))?;
-    edit(site, "orders.yaml", "postgresql@3", "postgresql@1")?;
-    edit(site, "orders.yaml", "replication: { synchronous: { count: 1 } }\n", "  self_healing: true\n")?;
+    edit(site, "orders.yaml", "postgresql@3", "postgresql@2")?;
     site.run(&format!("{baton} policy orders.yaml --to policy"))?;
     for name in ["db1", "db2", "witness"] {
         let script = fs::read_to_string(site.path(&format!("setup/{name}.sh")))?;

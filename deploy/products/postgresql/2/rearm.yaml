@@ -1,4 +1,0 @@
-runbook: rearm
-description: Allow another automatic failover
-steps:
-  - automatic.rearm: {}
