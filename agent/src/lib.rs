@@ -8,8 +8,9 @@
 //! To read the code, start with the two sub-crates re-exported below, then read the modules in the order listed.
 
 // Sub-crates: `engine/` decides what is allowed, and `actions/` performs it.
-pub use baton_agent_actions::{action, discovery, host, output, policy, probe, runner, sanitize, secrets};
+pub use baton_agent_actions::{bind, discovery, probe};
 pub use baton_agent_engine::{assignments, decide, freshness, host_state, interventions, lease, ledger};
+pub use baton_agent_host::{action, output, policy, runner, sanitize, secrets, system};
 
 pub mod executor;
 pub mod session;
@@ -20,6 +21,9 @@ pub mod os_service;
 mod test_support;
 
 pub mod config;
+pub mod daemon;
+mod policy_reload;
+pub mod startup;
 pub mod fencing;
 pub mod state;
 pub mod http;

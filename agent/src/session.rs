@@ -42,12 +42,12 @@ use tonic::Code;
 use crate::{
     assignments,
     executor::{ExecutorHandle, ExecutorRequest, OUTBOUND_CAPACITY, ReadOnlyQueryKind},
-    host::resources::HostResourceGauge,
     session::revoked_coordinators::RevokedCoordinators,
     state::{
         role_confirmations::RoleConfirmations,
         shared_state::{HostStateChangeCounters, SharedHostState},
     },
+    system::resources::HostResourceGauge,
 };
 
 mod heartbeats;

@@ -20,8 +20,8 @@ use baton_model::{
 use baton_test_kit::poll::wait_for;
 
 use crate::{
-    host::processes,
     ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
+    system::processes,
 };
 
 /// Returns a primary-only (exclusive) component. Lease tests need one, because a host without any does not hold a

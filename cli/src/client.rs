@@ -10,7 +10,6 @@ use baton_model::{
     data_loss::DataLossEstimate,
     ids::{HostName, RunId},
     outcome::Fault,
-    view::{PlanView, RunView, SitePlanView},
 };
 use baton_platform::{
     address::HostPort,
@@ -24,6 +23,7 @@ use baton_proto::v1::{
     ReadTaskFileRequest, SitePlanRequest, SiteStartRequest, StartRequest, WatchReply, WatchRequest,
     operator_client::OperatorClient,
 };
+use baton_status::view::{PlanView, RunView, SitePlanView};
 use baton_wire::length::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, check_apply};
 use serde::de::DeserializeOwned;
 use tokio::{

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_model::{diagnostic::ConfigDiagnostic, ids::GroupName, view::GroupFilesView, yaml};
+use baton_model::{diagnostic::ConfigDiagnostic, ids::GroupName, yaml};
 use baton_planner::expand::ProductHistory;
+use baton_status::view::GroupFilesView;
 use serde::Serialize;
 use serde_json::Value;
 

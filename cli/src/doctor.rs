@@ -3,17 +3,16 @@
 use std::collections::BTreeSet;
 
 use baton_encoding::join_truncated;
-use baton_model::{
+use baton_model::{notifications::NotificationSeverity, time::TimeSpan};
+use baton_planner::expand::ProductLabel;
+use baton_status::{
     forecast::{DataLoss, LossForecast, LossScope},
-    notifications::NotificationSeverity,
-    time::TimeSpan,
     verdict::{GroupVerdict, Protection},
     view::{
         AutoFailoverMode, FeatureLevelUpgradeBlocker, GroupView, NotificationChannelView, NotificationsView,
         SystemStatusView,
     },
 };
-use baton_planner::expand::ProductLabel;
 use serde::Serialize;
 
 use crate::products::warnings::check_stored_groups;

@@ -14,8 +14,8 @@ use baton_model::{
     plan::{ExecutionPlan, RunbookKind},
     replication::{MemberReplicationStatus, StandbyProblem},
     runbook::ADOPT,
-    view::TaskDryRunResult,
 };
+use baton_status::view::TaskDryRunResult;
 use tokio::time::Instant;
 
 use crate::{

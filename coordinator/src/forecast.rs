@@ -19,7 +19,6 @@ use baton_engine::{
     supersession::PlannedDowntime,
 };
 use baton_model::{
-    forecast::{DataLoss, ForecastOutcome, LossForecast, LossScope, Recovery},
     group::{AutomaticFailoverSetting, FailoverPolicy, Group},
     ids::{HostName, MemberName, RunbookName, SampleName, SiteName},
     outcome::Fault,
@@ -28,6 +27,7 @@ use baton_model::{
     runbook::{ADOPT, Runbook},
     time::Moment,
 };
+use baton_status::forecast::{DataLoss, ForecastOutcome, LossForecast, LossScope, Recovery};
 
 use self::{downtime::Downtime, quorum::QuorumAfterLoss};
 use crate::{

@@ -1,5 +1,6 @@
 //! The leader's periodic monitoring: replication status, configuration drift and outage durations.
 
+pub mod assessment;
 pub mod config_drift;
 pub mod emergency;
 pub mod outage_timer;

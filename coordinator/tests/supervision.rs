@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use baton_coordinator::{config::CoordinatorConfig, node};
-use baton_macros::async_trait;
 use baton_platform::{
     ca::{CaOptions, CertificateAuthority, CertificateOptions},
     clock::{Clock, SystemClock},

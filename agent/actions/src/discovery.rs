@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use baton_model::{discovery::HostDiscovery, outcome::Fault};
-use baton_platform::address::HostPort;
-
-use crate::{
-    action::{ActionContext, pg},
-    host::{addresses, processes},
+use baton_agent_host::{
+    action::ActionContext,
     runner::ActionRunner,
     sanitize::sanitize_fault,
+    system::{addresses, processes},
 };
+use baton_agent_postgresql::pg;
+use baton_model::{discovery::HostDiscovery, outcome::Fault};
+use baton_platform::address::HostPort;
 
 /// The programs of Patroni, repmgr and pg_auto_failover.
 const FAILOVER_MANAGERS: [&str; 3] = ["patroni", "repmgrd", "pg_autoctl"];

@@ -1,14 +1,27 @@
-//! The actions that inspect or change a host, and the host access layer that they use.
-//!
-//! This crate does not decide whether an action may run. The caller handles task dispatch, fencing tokens, leases and
-//! the agent's on-disk journal. The modules below are listed in the best order for reading them.
+//! All actions and probes by name, and those that span the crates of several subjects.
 
-pub mod policy;
-pub mod secrets;
-pub mod output;
-pub mod host;
-pub mod action;
-pub mod probe;
-pub mod sanitize;
-pub mod runner;
+use baton_agent_host::{
+    action::{BindAction as _, HostAction},
+    system::supported_actions,
+};
+use baton_model::{action::Action, outcome::Fault, with_params};
+
 pub mod discovery;
+pub mod probe;
+mod sql;
+#[cfg(test)]
+#[path = "../../sqlserver/src/test_support.rs"]
+#[allow(dead_code, reason = "a part of it is used here")]
+mod simulated_sql_server;
+
+/// Creates the code that executes an action. Invalid parameters, such as an empty selector or a relative path, fail here
+/// with `BTN-0498`, before the host is inspected.
+pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
+    supported_actions::check(action.spec())?;
+    with_params!(action, params => params.bind())
+}
+
+#[cfg(test)]
+mod test_binder {
+    baton_agent_host::test_binder!(SqlExec, SqlQuery);
+}

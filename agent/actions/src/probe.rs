@@ -3,6 +3,13 @@
 //! Each call performs one check. The caller decides when to probe, how many failed checks count as a failure, and how
 //! to react. A check that could not be performed never counts as "not running".
 
+use baton_agent_host::{
+    action::{ActionContext, HostAction},
+    policy::policy_requirements,
+    system::resources::is_out_of_files,
+};
+use baton_agent_mysql as mysql;
+use baton_agent_postgresql::pgbouncer;
 use baton_model::{
     action::{mysql::MySqlProbe, pgbouncer::PgBouncerRouteParams, sql::SqlQueryParams, wait},
     group::ComponentProbe,
@@ -10,11 +17,7 @@ use baton_model::{
     policy::{PolicyRequirement, probe_actions},
 };
 
-use crate::{
-    action::{ActionContext, HostAction, bind, mysql, pgbouncer},
-    host::resources::is_out_of_files,
-    policy::policy_requirements,
-};
+use crate::bind;
 
 mod process;
 mod command;
@@ -26,6 +29,7 @@ mod server_name;
 mod service_state;
 mod virtual_ip;
 
+pub use baton_agent_host::probe_result::ProbeResult;
 use command::CommandProbeRunner;
 use list::ProbeList;
 use network::NetworkProbe;
@@ -35,47 +39,6 @@ use virtual_ip::VirtualIpMonitor;
 
 /// Maximum length of a probe result's text, which quotes the component's output.
 pub const RESULT_CHARS_MAX: usize = 300;
-
-/// The result of a probe, with a one-line description.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ProbeResult {
-    Healthy(String),
-    /// The component is starting or stopping. It is not serving requests, but its process still exists.
-    Transitioning(String),
-    /// The component does not respond correctly, but may still be running.
-    Unhealthy(String),
-    /// The component is not running, as proven by the probe's `stopped` expression in the group file.
-    Stopped(String),
-    /// The component was running earlier, and the kernel or systemd has reported that it died. This is returned only
-    /// once; later checks return `Unhealthy`.
-    Died(String),
-    /// The check could not be performed, or its result is inconclusive.
-    Unknown(String),
-}
-
-impl ProbeResult {
-    /// Returns the one-line description.
-    pub fn text(&self) -> &str {
-        let (ProbeResult::Healthy(seen)
-        | ProbeResult::Transitioning(seen)
-        | ProbeResult::Unhealthy(seen)
-        | ProbeResult::Stopped(seen)
-        | ProbeResult::Died(seen)
-        | ProbeResult::Unknown(seen)) = self;
-        seen
-    }
-
-    fn map_text(mut self, rewrite: impl FnOnce(&str) -> String) -> Self {
-        let (ProbeResult::Healthy(text)
-        | ProbeResult::Transitioning(text)
-        | ProbeResult::Unhealthy(text)
-        | ProbeResult::Stopped(text)
-        | ProbeResult::Died(text)
-        | ProbeResult::Unknown(text)) = &mut self;
-        *text = rewrite(text);
-        self
-    }
-}
 
 /// The probe of one component, with the state it keeps between checks.
 pub struct HealthProbe {

@@ -3,14 +3,15 @@
 
 use std::{net::TcpListener, path::Path, sync::Arc, time::Duration};
 
-use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionFailure, bind},
-    host::HostServiceEnvironment,
+use async_trait::async_trait;
+use baton_agent_actions::{bind, probe::HealthProbe};
+use baton_agent_host::{
+    action::{ActionContext, ActionContextOptions, ActionFailure},
     policy::Policy,
-    probe::{HealthProbe, ProbeResult},
+    probe_result::ProbeResult,
     secrets::{Secret, SecretProvider},
+    system::HostServiceEnvironment,
 };
-use baton_macros::async_trait;
 use baton_model::{
     action::Action,
     ids::{StepId, TaskId},

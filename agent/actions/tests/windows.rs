@@ -13,23 +13,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, bind},
-    host::{
+use baton_agent_actions::bind;
+use baton_agent_host::{
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
+    policy::Policy,
+    secrets::{Secret, SecretStore, SecretStoreOptions},
+    system::{
         HostServiceEnvironment,
         blocking::BlockingCallError,
         deadline::DeadlineAndCancellation,
         paths,
-        postgres::{self, PgSession},
         processes::{self, ProcessHandle, ProcessMatcher, Signal},
         program::{OutputCaptureMode, ProgramSpec},
         real_path, resources,
         services::{self, ManagedServiceState},
         tls_client,
     },
-    policy::Policy,
-    secrets::{Secret, SecretStore, SecretStoreOptions},
 };
+use baton_agent_postgresql::postgres::{self, PgSession};
 use baton_model::{
     action::{Action, exec, process::ProcessSelector, service::ServiceManagerSpec},
     ids::{StepId, TaskId},

@@ -25,11 +25,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::emergency::ControlStatus;
 use crate::{
-    host::processes,
     lease::is_leased,
     policy::Policy,
     probe::HealthProbe,
     state::{journal, shared_state::SharedHostState},
+    system::processes,
 };
 
 const STATUS_FILE: &str = "serving.json";

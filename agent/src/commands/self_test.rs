@@ -24,14 +24,15 @@ use sysinfo::System;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    action::{self, ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
-    host::HostServiceEnvironment,
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
     policy::Policy,
     secrets::{SecretRedactor, SecretStore, passwords},
+    system::HostServiceEnvironment,
 };
 
 pub mod evidence;
 pub mod checklist;
+pub mod command;
 mod host_scope;
 
 use checklist::{SelfTestCheck, SelfTestChecklist};
@@ -179,7 +180,7 @@ impl SelfTestCheckRunner<'_> {
                 };
                 scope.insert("found".to_owned(), found.clone());
                 self.evaluate_rules(check, of.as_deref(), &scope, fault.as_ref());
-                for disagreement in action::mssql::codes::find_disagreements(&found) {
+                for disagreement in baton_agent_sqlserver::codes::find_disagreements(&found) {
                     self.add_warning(check, of.as_deref(), &disagreement);
                 }
                 self.results.push(SelfTestCheckOutcome {
@@ -198,7 +199,7 @@ impl SelfTestCheckRunner<'_> {
 
     /// Performs a read-only action outside any task, as a dry run does. Other actions are rejected.
     async fn run_action(&mut self, action: &Action) -> anyhow::Result<Result<ActionSuccess, Fault>> {
-        let perform = match action::bind(action) {
+        let perform = match crate::bind(action) {
             Ok(perform) if is_read_only(action) => perform,
             Ok(_) => {
                 let message = format!("cannot run {} in a self-test: the action is not read-only", action.name());

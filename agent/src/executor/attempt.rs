@@ -30,8 +30,8 @@ use crate::{
         ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction, PollBackoff, ProgressNote,
     },
     decide::{self, CrashRecoveryDecision, TaskStartDecision},
-    host::{program::orphans, resources},
     runner::{CANCEL_TIMEOUT, observation_or_timeout, run_until_abandoned},
+    system::{program::orphans, resources},
 };
 
 /// Timeout for checking the host's state after an action. The check gets this much time even if the task's deadline has

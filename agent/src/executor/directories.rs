@@ -14,8 +14,8 @@ use baton_platform::private_files;
 
 use crate::{
     action::context::is_valid_file_name,
-    host::{paths::directory_name, scratch::ScratchDirectory},
     ledger::JournalContents,
+    system::{paths::directory_name, scratch::ScratchDirectory},
 };
 
 /// Number of recent runs per group whose files are always retained, because they may contain backups.

@@ -18,7 +18,7 @@ use serde_json::Value;
 use super::{ExecutorOptions, TaskExecutor};
 use crate::{
     discovery,
-    host::{blocking, resources::DiskSpace},
+    system::{blocking, resources::DiskSpace},
 };
 
 /// The disk space that the journal and the files of a run need at least.

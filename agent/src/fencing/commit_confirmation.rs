@@ -8,6 +8,7 @@ mod standby_hosts;
 
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
+use baton_agent_postgresql::pg::{ClientGate, CommitTester};
 use baton_model::{
     action::pg::PgServer,
     assignment::{HostRole, RoleAssignment},
@@ -23,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::standby_hosts::StandbyHosts;
 use crate::{
-    action::pg::{ClientGate, CommitTester},
     assignments::server_of,
     host_state::{CommitCheck, GateDecision},
     runner::ActionRunner,

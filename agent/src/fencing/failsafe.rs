@@ -4,12 +4,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use baton_agent_postgresql::pg::write_heartbeat;
 use baton_model::{action::Action, ids::GroupName};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    action::pg::write_heartbeat,
     assignments::server_of,
     host_state::{FailsafeHeartbeat, HostState},
     runner::ActionRunner,

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use baton_agent_postgresql::pg::release_server;
 use baton_model::assignment::HostRole;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    action::pg::release_server, assignments::server_of, runner::ActionRunner, state::shared_state::SharedHostState,
-};
+use crate::{assignments::server_of, runner::ActionRunner, state::shared_state::SharedHostState};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

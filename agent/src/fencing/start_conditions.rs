@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use baton_agent_postgresql::postmaster::{LocalPgServer, SIGNAL_FILE};
 use baton_model::{
     action::pg::PgServer,
     assignment::HostRole,
@@ -30,9 +31,11 @@ use crate::{
     assignments::{may_serve_stopped, server_of},
     executor::ExecutorOptions,
     fencing::start_permits::StartPermitFiles,
-    host::{
+    host_state::ComponentKey,
+    ledger::StoredRoleAssignments,
+    policy::Policy,
+    system::{
         blocking,
-        postmaster::{LocalPgServer, SIGNAL_FILE},
         services::{
             self,
             scm::Scm,
@@ -40,9 +43,6 @@ use crate::{
         },
         start_condition::StartPermitProvider as _,
     },
-    host_state::ComponentKey,
-    ledger::StoredRoleAssignments,
-    policy::Policy,
 };
 
 pub mod drop_in;

@@ -19,15 +19,15 @@ use std::{
     time::Duration,
 };
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::assignment::RoleAssignment;
 use tokio::time::Instant;
 
 use super::start_conditions::drop_in;
 use crate::{
-    host::start_condition::{PERMIT_DIRECTORY, StartPermitProvider, path},
     host_state::{ComponentKey, ComponentStartPermission},
     state::shared_state::SharedHostState,
+    system::start_condition::{PERMIT_DIRECTORY, StartPermitProvider, path},
 };
 
 /// How long a service start waits for its permit file. The command to start the service can arrive before the messages

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::{
     action::{
         Action,
@@ -20,12 +20,12 @@ use baton_model::{
 use crate::{
     action::process::find_matching,
     assignments::ComponentHostResources,
-    host::{
+    host_state::ComponentKey,
+    state::shared_state::SharedHostState,
+    system::{
         StrayProcessDetector,
         processes::{self, ProcessInfo},
     },
-    host_state::ComponentKey,
-    state::shared_state::SharedHostState,
 };
 
 /// The systemd units in which login sessions and cron jobs run. A database or other server in one of these units was

@@ -219,7 +219,7 @@ impl FencingSupervisor {
             let is_unchanged = is_unchanged && !supervised.task.is_finished();
             if is_unchanged && let Some((_, supervisor_action)) = supervisor_actions.remove(key) {
                 if let Some(event) = events::of_lease_expiry(key, supervised.input.borrow().duty, supervisor_action) {
-                    crate::host::event_log::report(event);
+                    crate::system::event_log::report(event);
                 }
                 supervised.input.send_if_modified(|input| input.update(supervisor_action));
             } else {

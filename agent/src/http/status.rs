@@ -6,7 +6,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
+use baton_agent_mysql as mysql;
+use baton_agent_postgresql::{pg, postmaster::LocalPgServer};
 use baton_model::{
     assignment::{AssignedComponent, HostRole, RoleAssignment},
     ids::HostName,
@@ -17,9 +19,7 @@ use baton_web::{HostRoleProvider, UNCONFIRMED_MAX};
 use tokio::sync::Semaphore;
 
 use crate::{
-    action::{mysql, pg},
     assignments::{is_former, mysql_server_of, server_of},
-    host::postmaster::LocalPgServer,
     http::metrics::AgentMetrics,
     runner::ActionRunner,
     state::{role_confirmations::RoleConfirmations, shared_state::SharedHostState},
@@ -235,7 +235,7 @@ mod tests {
             policy: Arc::new(arc_swap::ArcSwap::from_pointee(policy)),
             secrets: Arc::new(crate::secrets::SecretStore::new(Default::default())),
             host: Default::default(),
-            bind: Arc::new(crate::action::bind),
+            bind: Arc::new(crate::bind),
         }
     }
     use crate::ledger::{JournalContents, StoredRoleAssignments};

@@ -21,11 +21,11 @@ use windows_sys::Win32::Globalization::{GetACP, GetOEMCP};
 use super::NAME;
 use crate::{
     commands::restart_check,
-    host::{
+    state::journal,
+    system::{
         processes::{self, ProcessHandle, Signal},
         services::{LocalScm, scm::api::ScmApi as _},
     },
-    state::journal,
 };
 
 /// Name of the result file in the agent's state directory.

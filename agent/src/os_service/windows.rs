@@ -3,13 +3,15 @@
 //! A service has no stderr, so it logs to a file (16 to 32 MiB are retained) and writes startup errors to the event
 //! log.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::{
     ffi::OsString,
     fs,
     path::{Path, PathBuf},
     process,
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::{
+        Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::Duration,
 };
@@ -29,7 +31,7 @@ use windows_service::{
 };
 use windows_sys::Win32::Foundation::ERROR_FAILED_SERVICE_CONTROLLER_CONNECT;
 
-use crate::host::{
+use crate::system::{
     event_log::{self, AgentEvent, AgentEventKind},
     processes,
     services::{open_service, to_io_error},

@@ -17,7 +17,7 @@ use baton_platform::{
 use tokio_util::sync::CancellationToken;
 
 use super::shared_state::SharedHostState;
-use crate::host::{
+use crate::system::{
     files::{if_found, remove_if_found},
     paths::directory_name,
 };

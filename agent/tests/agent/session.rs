@@ -9,17 +9,15 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{MockCoordinator, agent_identity, create_ca, order};
 use arc_swap::ArcSwap;
 use baton_agent::{
-    action,
     executor::{self, TaskExecutor, failpoints},
-    host::HostServiceEnvironment,
     policy::Policy,
     runner::ActionRunner,
     secrets::SecretStore,
     session::{self, revoked_coordinators::RevokedCoordinators},
     state::{journal::Journal, shared_state::SharedHostState},
+    system::HostServiceEnvironment,
 };
 use baton_model::{
     assignment::{HostRole, RoleAssignment},
@@ -42,6 +40,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::support::{MockCoordinator, agent_identity, create_ca, order};
 
 const LEASE_DURATION: TimeSpan = TimeSpan(60_000);
 
@@ -82,7 +82,7 @@ fn start_agent(
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
             host: HostServiceEnvironment::default(),
-            bind: Arc::new(action::bind),
+            bind: Arc::new(baton_agent::bind),
         },
         clock: clock.clone(),
         tasks_max: 4,

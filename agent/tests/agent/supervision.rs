@@ -4,17 +4,16 @@ use std::{sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use baton_agent::{
-    action,
     executor::{self, TaskExecutor, failpoints},
     fencing::{
         supervisor,
         watchdog::{SimulatedWatchdog, Watchdog},
     },
-    host::HostServiceEnvironment,
     policy::Policy,
     runner::ActionRunner,
     secrets::SecretStore,
     state::{journal::Journal, shared_state::SharedHostState},
+    system::HostServiceEnvironment,
 };
 use baton_model::time::TimeSpan;
 use baton_platform::{clock::SystemClock, random::RandomSource};
@@ -43,7 +42,7 @@ async fn fencing_supervisor_signals_shutdown_when_it_panics() {
         policy: Arc::new(ArcSwap::from_pointee(policy)),
         secrets: Arc::new(SecretStore::new(Default::default())),
         host: HostServiceEnvironment::default(),
-        bind: Arc::new(action::bind),
+        bind: Arc::new(baton_agent::bind),
     };
     let options = executor::ExecutorOptions {
         host_name: "db1".parse().expect("a name"),

@@ -85,7 +85,7 @@ struct MockSessionService {
     sessions: mpsc::Sender<AgentConnection>,
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl AgentSessions for MockSessionService {
     type SessionStream = ReceiverStream<Result<pb::ToAgent, Status>>;
 

@@ -7,9 +7,10 @@ use std::{
 };
 
 use baton_agent::{
-    action::{ActionContext, ActionContextOptions, bind},
+    action::{ActionContext, ActionContextOptions},
+    bind,
     executor::failpoints::Failpoint,
-    host::HostServiceEnvironment,
+    system::HostServiceEnvironment,
 };
 use baton_model::{
     action::Action,

@@ -13,19 +13,18 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use async_trait::async_trait;
 use baton_agent::{
-    action,
     executor::{
         self, ExecutorRequest, OUTBOUND_CAPACITY, TaskExecutor,
         failpoints::{Failpoint, FailpointHook},
     },
-    host::HostServiceEnvironment,
     policy::Policy,
     runner::ActionRunner,
     secrets::{Secret, SecretProvider},
     state::{journal::Journal, shared_state::SharedHostState},
+    system::HostServiceEnvironment,
 };
-use baton_macros::async_trait;
 use baton_model::{
     fence::LeaderTerm,
     order::TaskOrder,
@@ -118,7 +117,7 @@ async fn execute_order(args: &AgentProcessArgs) -> TaskReport {
             policy: Arc::new(ArcSwap::from_pointee(policy())),
             secrets: Arc::new(StaticSecretProvider),
             host,
-            bind: Arc::new(action::bind),
+            bind: Arc::new(baton_agent::bind),
         },
         clock: clock.clone(),
         tasks_max: 4,

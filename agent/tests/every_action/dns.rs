@@ -8,9 +8,9 @@ use std::{
     thread,
 };
 
+use async_trait::async_trait;
 use baton_agent::executor::failpoints::Failpoint;
 use baton_lab::bind::{ADDRESS, BindTestServer, KEY_NAME, KEY_SECRET, READ_ONLY_KEY_NAME, ZONE};
-use baton_macros::async_trait;
 use baton_model::outcome::{DryRunObservation, TaskOutcome, TaskReport};
 use serde_json::{Value, json};
 

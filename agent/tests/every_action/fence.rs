@@ -2,7 +2,7 @@
 
 use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt as _, path::Path};
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::{outcome::TaskOutcome, time::TimeSpan};
 use serde_json::{Value, json};
 

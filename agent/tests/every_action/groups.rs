@@ -3,16 +3,16 @@
 
 use std::{fmt::Write as _, fs, path::Path};
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::{outcome::TaskOutcome, time::TimeSpan};
 use baton_sqlserver::world::group::AvailabilityGroupClusterType;
 use serde_json::{Value, json};
 
 use super::{
-    action::lab::{INSTANCE_NAMES, SqlServerFixture, SqlServerFixtureConfig},
     agent::CrashableAgent,
     case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
+    lab::{INSTANCE_NAMES, SqlServerFixture, SqlServerFixtureConfig},
 };
 
 rows! {

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::{
     replication::{ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY},
     time::TimeSpan,

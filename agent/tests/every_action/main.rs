@@ -11,7 +11,7 @@ mod instances;
 #[allow(dead_code, reason = "a part of it is used here")]
 mod appliances;
 
-use baton_agent::{host, policy, secrets};
+use std::{collections::BTreeSet, future::Future, sync::Mutex, thread};
 
 /// Declares tests together with the actions that they cover. Each test receives the action names as arguments, so an
 /// action cannot be listed without being tested.
@@ -45,7 +45,9 @@ macro_rules! rows {
     };
 }
 
-mod action;
+#[path = "../../sqlserver/src/test_support.rs"]
+#[allow(dead_code, reason = "a part of it is used here")]
+mod lab;
 mod agent;
 mod cycle;
 mod dns;
@@ -74,8 +76,6 @@ mod slony;
 mod sql;
 mod virtual_ip;
 mod waits;
-
-use std::{collections::BTreeSet, future::Future, sync::Mutex, thread};
 
 /// The names of all actions that have a test case.
 fn tested_action_names() -> Vec<&'static str> {

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
+use async_trait::async_trait;
 use baton_agent::executor::failpoints::Failpoint;
 use baton_lab::{
     horizon::LoopbackAddressRange,
     mariadb::{self, Flavor, MariaDbServer},
     processes::TestProcessRegistry,
 };
-use baton_macros::async_trait;
 use baton_model::outcome::TaskOutcome;
 use serde_json::{Value, json};
 

@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use baton_lab::postgresql::{PostgresServer, PostgresServerOptions, servers};
-use baton_macros::async_trait;
 use baton_model::{
     outcome::{TaskOutcome, TaskReport},
     time::TimeSpan,

@@ -13,14 +13,16 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use async_trait::async_trait;
 use baton_agent::{
-    action::{ActionContext, ActionContextOptions, bind},
-    host::HostServiceEnvironment,
+    action::{ActionContext, ActionContextOptions},
+    bind,
     policy::Policy,
     probe::{HealthProbe, ProbeResult},
     runner::ActionRunner,
+    system::HostServiceEnvironment,
 };
-use baton_macros::async_trait;
+use baton_agent_host::action::test_support::is_root;
 use baton_model::{
     action::Action,
     group::ComponentProbe,
@@ -31,7 +33,6 @@ use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
 use super::{
-    action::test_support::is_root,
     agent::CrashableAgent,
     agent_process::{self, StaticSecretProvider},
     case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},

@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path, time::Duration};
 
+use async_trait::async_trait;
 use baton_lab::postgresql::PostgresServer;
-use baton_macros::async_trait;
 use baton_model::{
     outcome::{TaskOutcome, TaskReport},
     replication::{CommitQuorum, ReplicaState},

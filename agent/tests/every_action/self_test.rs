@@ -4,8 +4,8 @@ use std::{fs, os::unix::fs::PermissionsExt as _, sync::Arc};
 
 use baton_agent::{
     commands::self_test::{SelfTestOptions, perform},
-    host::HostServiceEnvironment,
     secrets::{SecretStore, SecretStoreOptions},
+    system::HostServiceEnvironment,
 };
 use baton_model::time::Moment;
 use baton_sqlserver::world::group::AvailabilityGroupClusterType;
@@ -14,7 +14,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use super::action::lab::{PASSWORD, SqlServerFixture, SqlServerFixtureConfig};
+use super::lab::{PASSWORD, SqlServerFixture, SqlServerFixtureConfig};
 
 /// Relays one connection, and changes the cluster type's name in the responses from `wsfc` to `none`.
 async fn relay(mut client: TcpStream, server: (String, u16)) -> std::io::Result<()> {

@@ -8,8 +8,8 @@ use std::{
     sync::Mutex,
 };
 
+use async_trait::async_trait;
 use baton_agent::executor::failpoints::Failpoint;
-use baton_macros::async_trait;
 use baton_model::{outcome::TaskOutcome, time::TimeSpan};
 use baton_test_kit::poll::until;
 use serde_json::{Value, json};

@@ -8,8 +8,8 @@ use std::{
     sync::Mutex,
 };
 
-use baton_agent::host::sqlserver::SqlServerSession;
-use baton_macros::async_trait;
+use async_trait::async_trait;
+use baton_agent_sqlserver::client::SqlServerSession;
 use baton_model::time::TimeSpan;
 use baton_sqlserver::{control::SqlServerSimulationController, directory::SimulationStateDirectory};
 use baton_test_kit::poll::until;

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::{outcome::TaskOutcome, time::TimeSpan};
 use baton_test_kit::poll::block_until;
 use serde_json::{Value, json};

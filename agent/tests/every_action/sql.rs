@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::time::TimeSpan;
 use serde_json::{Value, json};
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use baton_agent::probe::{HealthProbe, ProbeResult};
+use baton_agent_host::action::test_support::ActionTestFixture;
 use baton_model::{
     group::ComponentProbe,
     outcome::{TaskOutcome, TaskReport},
@@ -11,7 +12,6 @@ use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
 use super::{
-    action::test_support::ActionTestFixture,
     agent::CrashableAgent,
     case::{ActionTestCase, ActionUndoMethod},
     cycle::run_cycle,

@@ -12,7 +12,7 @@ use std::{
     thread,
 };
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::time::TimeSpan;
 use serde_json::json;
 

@@ -2,13 +2,15 @@
 //!
 //! This is a trait so that the pages can be tested without a network.
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::{
     ids::{GroupName, HostName, RunId, SiteMoveId},
     outcome::Fault,
-    view::{GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView},
 };
 use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest, StartRequest};
+use baton_status::view::{
+    GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView,
+};
 
 #[async_trait]
 pub trait ConsoleBackend: Send + Sync + 'static {

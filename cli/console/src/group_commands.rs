@@ -1,13 +1,11 @@
 //! The commands of the group page: pausing automatic failover, and cancelling or postponing what is scheduled.
 
-use baton_model::{
-    ids::GroupName,
-    view::{AutoFailoverMode, GroupView},
-};
+use baton_model::ids::GroupName;
 use baton_proto::{
     act::{ActCommand, AutoAction, DrillAction},
     v1::ActRequest,
 };
+use baton_status::view::{AutoFailoverMode, GroupView};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupCommand {

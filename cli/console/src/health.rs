@@ -6,6 +6,8 @@ use baton_model::{
     readiness::RunbookReadiness,
     replication::{ReplicationMode, ReplicationRole, ReplicationState, StandbyPromotionReadiness},
     time::TimeSpan,
+};
+use baton_status::{
     verdict::{GroupVerdict, ServiceState},
     view::{ComponentView, GroupView, HostView, MemberStanding, MemberView},
 };

@@ -9,12 +9,12 @@ use baton_model::{
     outcome::Fault,
     plan::ExecutionPlan,
     runbook::{ADOPT, RunbookInput, RunbookInputType},
-    view::{GroupView, PlanView, RunbookView},
 };
 use baton_proto::{
     act::{ActCommand, DrillAction},
     v1::{ActRequest, PlanRequest, StartRequest},
 };
+use baton_status::view::{GroupView, PlanView, RunbookView};
 use jiff::{civil::DateTime, tz::TimeZone};
 use serde_json::Value;
 

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
-use baton_model::{digest::Digest, ids::RunId, view::AvailableRunCommandView};
+use baton_model::{digest::Digest, ids::RunId};
 use baton_proto::v1::ActRequest;
+use baton_status::view::AvailableRunCommandView;
 
 /// Parses form or query fields. If a name occurs twice, the last value wins.
 pub fn parse_form(form: &[u8]) -> HashMap<String, String> {

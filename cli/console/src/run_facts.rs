@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use baton_model::{
     ids::{HostName, MemberName},
     time::{Moment, TimeSpan},
-    view::{GroupView, RunView, StepDisplayState, StepView},
 };
+use baton_status::view::{GroupView, RunView, StepDisplayState, StepView};
 
 /// The role of a host that has left its group, or whose coordinators are too old to report it.
 const UNKNOWN_ROLE: &str = "hosts";

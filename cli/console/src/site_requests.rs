@@ -4,11 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use baton_model::{
-    outcome::Fault,
-    view::{GroupView, SitePlanView, site_move_kind},
-};
+use baton_model::outcome::Fault;
 use baton_proto::v1::{PlanRequest, ShownPlan, SiteGroupOptions, SitePlanRequest, SiteStartRequest};
+use baton_status::view::{GroupView, SitePlanView, site_move_kind};
 
 use crate::{
     format::shell_quote,

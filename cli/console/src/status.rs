@@ -1,6 +1,6 @@
 //! A state as the pages show it: an icon shape, a word and a colour. Also the states of runs, steps and tasks.
 
-use baton_model::{
+use baton_status::{
     alert::AlertSeverity,
     view::{RunPhaseView, RunSummary, SiteMovePhase, StatusGlyph, StepView, TaskDisplayState, TextColor},
 };

@@ -17,7 +17,8 @@ use axum::{
     response::{Html, IntoResponse, Response, Sse},
     routing::get,
 };
-use baton_model::{outcome::Fault, view::SystemStatusView};
+use baton_model::outcome::Fault;
+use baton_status::view::SystemStatusView;
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, watch},

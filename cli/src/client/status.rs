@@ -8,12 +8,10 @@ use std::{
     time::Duration,
 };
 
-use baton_model::{
-    ids::GroupName,
-    view::{GroupView, StaleStateView, SystemStatusView},
-};
+use baton_model::ids::GroupName;
 use baton_platform::address::HostPort;
 use baton_proto::v1::GetRequest;
+use baton_status::view::{GroupView, StaleStateView, SystemStatusView};
 use baton_wire::fault::is_stale;
 use serde::de::DeserializeOwned;
 use tokio::{

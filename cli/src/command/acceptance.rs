@@ -2,7 +2,8 @@
 //!
 //! Nothing else counts as acceptance: not `--yes`, not an acceptance for an earlier run, and not a misspelled name.
 
-use baton_model::{data_loss::DataLossEstimate, view::PlanView};
+use baton_model::data_loss::DataLossEstimate;
+use baton_status::view::PlanView;
 
 use crate::{exit::CliExitStatus, failure::CliError, terminal};
 

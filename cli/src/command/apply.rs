@@ -4,15 +4,17 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use baton_model::{
     diagnostic::ConfigDiagnostic,
-    forecast::LossForecast,
     group::Group,
     ids::GroupName,
     lint::{normalize_path, resolve_runbook_path},
     parse::parse_group,
-    view::{AppliedGroupChange, ApplyResultView, GroupFilesView},
 };
 use baton_planner::expand::NEWEST_LEVEL;
 use baton_proto::v1::{ApplyRequest, SourceFile};
+use baton_status::{
+    forecast::LossForecast,
+    view::{AppliedGroupChange, ApplyResultView, GroupFilesView},
+};
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;

@@ -8,10 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use baton_model::{
-    audit::{AuditChainHead, AuditTrailError, AuditTrailVerifier},
-    view::{AuditExportPage, ClusterView},
-};
+use baton_model::audit::{AuditChainHead, AuditTrailError, AuditTrailVerifier};
+use baton_status::view::{AuditExportPage, ClusterView};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -66,9 +64,7 @@ impl AuditArgs {
 async fn head(session: &CliSession) -> Result<CliExitStatus, CliError> {
     let view: ClusterView = session.client()?.list("members", "").await?;
     let head = view.audit.ok_or_else(|| {
-        let remedy = "The audit trail starts once all coordinators are upgraded. Run \"baton cluster members\" to \
-             see which are not.";
-        CliError::new(CliExitStatus::Refused, btn::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
+        CliError::new(CliExitStatus::Failed, btn::INVALID_RESPONSE, "the leader reports no audit trail.", "")
     })?;
     session.print_result(&head, || format!("{head}\n"))?;
     Ok(CliExitStatus::Done)

@@ -2,8 +2,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use baton_model::view::{ClusterView, MembershipChangeView};
 use baton_proto::v1::ClusterRequest;
+use baton_status::view::{ClusterView, MembershipChangeView};
 use clap::{Args, Subcommand};
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! `baton doctor`: checks the installation against the production checklist.
 
-use baton_model::view::{GroupView, NotificationsView, SystemStatusView};
+use baton_status::view::{GroupView, NotificationsView, SystemStatusView};
 use clap::Args;
 
 use super::CliSession;

@@ -1,9 +1,7 @@
 //! `baton drain`: takes a member out of service, after a switchover if it is the primary.
 
-use baton_model::{
-    ids::{GroupName, MemberName},
-    view::GroupView,
-};
+use baton_model::ids::{GroupName, MemberName};
+use baton_status::view::GroupView;
 use clap::Args;
 
 use super::{

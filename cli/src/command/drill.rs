@@ -5,13 +5,13 @@ use baton_model::{
     group::DrillSchedule,
     ids::{GroupName, MemberName, SiteName},
     time::TimeSpan,
-    view::{GroupView, PlanView, SystemStatusView},
 };
 use baton_platform::os;
 use baton_proto::{
     act::{ActCommand, DrillAction},
     v1::{PlanRequest, SiteGroupOptions, SitePlanRequest, StartRequest},
 };
+use baton_status::view::{GroupView, PlanView, SystemStatusView};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use serde_json::Value;

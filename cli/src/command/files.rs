@@ -8,11 +8,11 @@ use std::{
 use baton_model::{
     ids::GroupName,
     lint::{normalize_path, resolve_runbook_path},
-    view::{ClusterView, GroupFilesView},
     yaml,
 };
 use baton_planner::expand::{ExpansionFileSources, NEWEST_LEVEL, OLDEST_LEVEL, expand_group, extract_original};
 use baton_platform::private_files;
+use baton_status::view::{ClusterView, GroupFilesView};
 use clap::Args;
 use serde_json::json;
 

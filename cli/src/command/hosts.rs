@@ -1,6 +1,6 @@
 //! `baton hosts`: which agents are connected, and to which coordinators.
 
-use baton_model::view::HostView;
+use baton_status::view::HostView;
 use clap::Args;
 
 use super::CliSession;

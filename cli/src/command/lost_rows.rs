@@ -7,8 +7,8 @@ use baton_model::{
     action::{ActionSpec, Capability},
     ids::RunId,
     plan::RunbookKind,
-    view::{RunSummary, RunView, TaskView},
 };
+use baton_status::view::{RunSummary, RunView, TaskView};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 

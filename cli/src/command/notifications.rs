@@ -1,10 +1,8 @@
 //! `baton notifications`: lists and tests notification channels.
 
-use baton_model::{
-    ids::ChannelName,
-    view::{NotificationTestResultView, NotificationsView},
-};
+use baton_model::ids::ChannelName;
 use baton_proto::act::ActCommand;
+use baton_status::view::{NotificationTestResultView, NotificationsView};
 use clap::{Args, Subcommand};
 
 use super::CliSession;

@@ -6,9 +6,9 @@ use baton_model::{
     ids::{GroupName, MemberName, RunId, SiteName},
     outcome::Fault,
     readiness::RunbookReadiness,
-    view::{GroupView, MemberStanding, MemberView, RehearsalView, RunView, SystemStatusView},
 };
 use baton_proto::v1::PlanRequest;
+use baton_status::view::{GroupView, MemberStanding, MemberView, RehearsalView, RunView, SystemStatusView};
 use clap::Args;
 
 use super::{CliSession, site_arguments::usage_error, start, watch};

@@ -1,9 +1,7 @@
 //! `baton rejoin`: runs the `rejoin` runbook for one member, or for each detached member of a site.
 
-use baton_model::{
-    ids::{GroupName, MemberName, SiteName},
-    view::{GroupView, MemberStanding, MemberView, SystemStatusView},
-};
+use baton_model::ids::{GroupName, MemberName, SiteName};
+use baton_status::view::{GroupView, MemberStanding, MemberView, SystemStatusView};
 use clap::Args;
 
 use super::{

@@ -1,10 +1,8 @@
 //! `baton remove`: stops managing a group.
 
-use baton_model::{
-    ids::GroupName,
-    view::{GroupView, MemberStanding},
-};
+use baton_model::ids::GroupName;
 use baton_proto::act::ActCommand;
+use baton_status::view::{GroupView, MemberStanding};
 use clap::Args;
 use serde_json::Value;
 

@@ -3,8 +3,8 @@
 use std::{fmt::Display, path::PathBuf};
 
 use baton_console::page;
-use baton_model::{
-    ids::{GroupName, RunId},
+use baton_model::ids::{GroupName, RunId};
+use baton_status::{
     quarter::CalendarQuarter,
     view::{GroupView, QuarterlyReportView, RunSummary, RunView, SiteEvidence, SiteMoveView, SystemStatusView},
 };

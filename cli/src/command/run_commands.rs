@@ -3,11 +3,9 @@
 //! They share this file because their requests differ only in the verb. The coordinators decide when each command is
 //! allowed.
 
-use baton_model::{
-    ids::HostName,
-    view::{RunView, SiteMoveView},
-};
+use baton_model::ids::HostName;
 use baton_proto::act::{ActCommand, RunAction};
+use baton_status::view::{RunView, SiteMoveView};
 use clap::Args;
 
 use super::{CliSession, site_move, watch};

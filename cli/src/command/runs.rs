@@ -1,9 +1,7 @@
 //! `baton runs`: lists runs, newest first.
 
-use baton_model::{
-    ids::GroupName,
-    view::{RunSummary, SiteMoveView},
-};
+use baton_model::ids::GroupName;
+use baton_status::view::{RunSummary, SiteMoveView};
 use clap::Args;
 
 use super::CliSession;

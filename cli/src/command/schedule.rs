@@ -1,11 +1,8 @@
 //! Scheduled runs: created with `--at`, listed with `baton schedule list`, canceled with `baton schedule cancel`.
 
-use baton_model::{
-    ids::GroupName,
-    time::Moment,
-    view::{ScheduledRunView, SystemStatusView},
-};
+use baton_model::{ids::GroupName, time::Moment};
 use baton_proto::act::ActCommand;
+use baton_status::view::{ScheduledRunView, SystemStatusView};
 use clap::{Args, Subcommand};
 use jiff::{
     SignedDuration, Timestamp, ZonedDateTime,

@@ -1,6 +1,6 @@
 //! `baton show`: prints the details of one run.
 
-use baton_model::view::{RunView, SiteMoveView};
+use baton_status::view::{RunView, SiteMoveView};
 use clap::Args;
 
 use super::CliSession;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use baton_encoding::join_truncated;
-use baton_model::view::{ScheduledRunView, SiteMovePhase, SiteMoveView, SitePlanView};
 use baton_proto::v1::SitePlanRequest;
+use baton_status::view::{ScheduledRunView, SiteMovePhase, SiteMoveView, SitePlanView};
 use jiff::Timestamp;
 use serde_json::json;
 

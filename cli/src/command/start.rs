@@ -5,12 +5,12 @@
 use baton_model::{
     ids::{GroupName, RunId},
     plan::RunbookKind,
-    view::{PlanView, ScheduledRunView},
 };
 use baton_proto::{
     act::ActCommand,
     v1::{PlanRequest, StartRequest},
 };
+use baton_status::view::{PlanView, ScheduledRunView};
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;

@@ -2,7 +2,8 @@
 //! known state, and then fails.
 
 use baton_encoding::join_truncated;
-use baton_model::{alert, ids::GroupName, view::GroupView};
+use baton_model::ids::GroupName;
+use baton_status::{alert, view::GroupView};
 use clap::Args;
 use serde::Serialize;
 

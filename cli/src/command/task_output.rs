@@ -3,9 +3,9 @@
 use baton_model::{
     ids::{HostName, RunId},
     outcome::{OUTPUT_FILE, TaskOutput},
-    view::{RunView, TaskView},
 };
 use baton_proto::v1::ReadTaskFileRequest;
+use baton_status::view::{RunView, TaskView};
 use clap::Args;
 
 use super::CliSession;

@@ -5,11 +5,8 @@
 
 use std::time::Duration;
 
-use baton_model::{
-    ids::RunId,
-    time::TimeSpan,
-    view::{CatchUpProgress, RunView, TaskDisplayState},
-};
+use baton_model::{ids::RunId, time::TimeSpan};
+use baton_status::view::{CatchUpProgress, RunView, TaskDisplayState};
 use clap::Args;
 use tokio::time::Instant;
 use tonic::Status;

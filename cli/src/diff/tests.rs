@@ -1,6 +1,6 @@
 //! Tests the comparison of group files and runbooks, through the text that a dry run prints.
 
-use baton_model::view::StoredFileView;
+use baton_status::view::StoredFileView;
 use jiff::tz::TimeZone;
 
 use super::*;

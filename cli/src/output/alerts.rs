@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use baton_model::alert::{Alert, AlertSeverity};
+use baton_status::alert::{Alert, AlertSeverity};
 
 use super::{
     line::{StyledLine, draw_all},

@@ -3,10 +3,8 @@
 //!
 //! The module performs no I/O, so that the log of a whole failover can be tested.
 
-use baton_model::{
-    time::Moment,
-    view::{HostAwaitingFencingView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView},
-};
+use baton_model::time::Moment;
+use baton_status::view::{HostAwaitingFencingView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView};
 
 use super::{style::OutputStyle, text, time, tree};
 

@@ -1,6 +1,7 @@
 //! Renders the state of the coordinator cluster.
 
-use baton_model::{time::Moment, view::ClusterView};
+use baton_model::time::Moment;
+use baton_status::view::ClusterView;
 
 use super::{
     style::{OutputStyle, TextColor},

@@ -4,8 +4,8 @@
 use baton_model::{
     ids::{GroupName, RunbookName},
     time::Moment,
-    view::{GroupView, LastPrimaryChangeView, RunbookView},
 };
+use baton_status::view::{GroupView, LastPrimaryChangeView, RunbookView};
 use serde::Serialize;
 
 use super::{

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use baton_encoding::truncate_list;
 use baton_model::{
-    alert::Alert,
+    host_resources::HostResources,
     ids::{GroupName, HostRole},
+};
+use baton_status::{
+    alert::Alert,
     view::{
-        ApplyResultView, GroupView, HostResources, HostView, MemberStanding, MemberView, RunPhaseView, RunSummary,
-        SystemStatusView,
+        ApplyResultView, GroupView, HostView, MemberStanding, MemberView, RunPhaseView, RunSummary, SystemStatusView,
     },
 };
 

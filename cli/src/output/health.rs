@@ -1,11 +1,8 @@
 //! Renders the lower half of `baton status GROUP`: component health, the lease, actions that agents took on their own,
 //! and configuration drift.
 
-use baton_model::{
-    assignment::ComponentHealth,
-    group::FencingMode,
-    view::{AutoFailoverMode, AutoFailoverView, ComponentView, GroupView},
-};
+use baton_model::{assignment::ComponentHealth, group::FencingMode};
+use baton_status::view::{AutoFailoverMode, AutoFailoverView, ComponentView, GroupView};
 
 use super::{
     line::{StyledLine, draw_all},

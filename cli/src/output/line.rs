@@ -4,7 +4,7 @@
 //! The live view of `baton watch` counts lines in order to redraw itself, so a line wrapped by the terminal would leave
 //! artifacts. A long line is therefore truncated, or [wrapped](StyledLine::wrap) if all of it must be readable.
 
-use baton_model::view::TextLine;
+use baton_status::view::TextLine;
 
 use super::{
     style::{OutputStyle, TextColor},

@@ -1,8 +1,8 @@
 //! Renders notification channels and their delivery status.
 
-use baton_model::{
-    notifications::NotificationSeverity,
-    view::{ExternalMonitorHeartbeatView, NotificationChannelView, NotificationTestResultView, NotificationsView},
+use baton_model::notifications::NotificationSeverity;
+use baton_status::view::{
+    ExternalMonitorHeartbeatView, NotificationChannelView, NotificationTestResultView, NotificationsView,
 };
 
 use super::{

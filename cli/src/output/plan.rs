@@ -1,6 +1,6 @@
 //! Lays out a plan. Nothing is truncated, because the operator confirms all of it.
 
-use baton_model::view::{PlanStepText, PlanText, PlanView, describe_options};
+use baton_status::view::{PlanStepText, PlanText, PlanView, describe_options};
 
 use super::{
     data_loss,

@@ -1,9 +1,7 @@
 //! Renders the quarterly report, one line per group.
 
-use baton_model::{
-    time::TimeSpan,
-    view::{GroupQuarterlyStats, QuarterlyReportView},
-};
+use baton_model::time::TimeSpan;
+use baton_status::view::{GroupQuarterlyStats, QuarterlyReportView};
 
 use super::{
     style::{OutputStyle, TextColor},

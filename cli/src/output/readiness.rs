@@ -1,9 +1,7 @@
 //! Renders runbook readiness: a summary line for all groups, and a table for one group.
 
-use baton_model::{
-    readiness::RunbookReadiness,
-    view::{GroupView, RunbookReadinessView, RunbookView},
-};
+use baton_model::readiness::RunbookReadiness;
+use baton_status::view::{GroupView, RunbookReadinessView, RunbookView};
 
 use super::{
     line::{StyledLine, draw_all},

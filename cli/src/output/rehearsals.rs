@@ -4,8 +4,8 @@ use baton_encoding::join_truncated;
 use baton_model::{
     ids::{GroupName, MemberName, RunId},
     time::TimeSpan,
-    view::{GroupView, RehearsalView, SiteEvidence, StatusGlyph, TextLine},
 };
+use baton_status::view::{GroupView, RehearsalView, SiteEvidence, StatusGlyph, TextLine};
 use serde::Serialize;
 
 use super::{

@@ -4,8 +4,8 @@ use baton_model::{
     data_loss::format_duration,
     replication::{MemberReplicationStatus, ReplicationRole, StandbyPromotionReadiness},
     size::ByteSize,
-    view::GroupView,
 };
+use baton_status::view::GroupView;
 
 use super::{
     line::{StyledLine, draw_all},

@@ -1,9 +1,7 @@
 //! Renders a run in full for `show` (inputs, tasks with errors, output and files, and history), and the list of runs.
 
-use baton_model::{
-    ids::RunId,
-    view::{ChangeHistoryEntry, RunSummary, RunView, TaskView, describe_options, describe_stdin},
-};
+use baton_model::ids::RunId;
+use baton_status::view::{ChangeHistoryEntry, RunSummary, RunView, TaskView, describe_options, describe_stdin};
 
 use super::{
     data_loss,

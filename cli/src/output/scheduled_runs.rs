@@ -1,6 +1,6 @@
 //! Renders scheduled runs.
 
-use baton_model::view::ScheduledRunView;
+use baton_status::view::ScheduledRunView;
 
 use super::{
     style::{OutputStyle, TextColor},

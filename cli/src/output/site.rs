@@ -3,11 +3,8 @@
 use std::collections::BTreeSet;
 
 use baton_encoding::join_truncated;
-use baton_model::{
-    outage::round_downtime,
-    time::TimeSpan,
-    view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanView, site_move_kind},
-};
+use baton_model::{outage::round_downtime, time::TimeSpan};
+use baton_status::view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanView, site_move_kind};
 
 use super::{
     data_loss,

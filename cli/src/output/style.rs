@@ -1,6 +1,6 @@
 //! Output style: width, color, character set and time zone.
 
-pub use baton_model::view::{StatusGlyph, TextColor};
+pub use baton_status::view::{StatusGlyph, TextColor};
 use jiff::tz::TimeZone;
 
 /// Terminal output settings, passed to every renderer.

@@ -2,11 +2,13 @@
 
 use baton_encoding::join_truncated;
 use baton_model::{
-    alert::{Alert, GroupSummary, IncidentKind},
     data_loss::format_duration,
-    forecast::{DataLoss, LossForecast, LossScope},
     replication::{ReplicationMode, ReplicationRole, ReplicationState},
     time::TimeSpan,
+};
+use baton_status::{
+    alert::{Alert, GroupSummary, IncidentKind},
+    forecast::{DataLoss, LossForecast, LossScope},
     verdict::{GroupVerdict, ServiceState},
     view::{GroupView, MemberStanding, MemberView, SystemStatusView},
 };

@@ -3,11 +3,8 @@
 //! To fit the screen, a successful step collapses to one line, while a running, waiting or failed step is expanded.
 //! Unknown states and stale reports are marked as such.
 
-use baton_model::{
-    plan::RunbookKind,
-    time::Moment,
-    view::{RunView, StepDisplayState, StepView, TaskDisplayState, TaskView},
-};
+use baton_model::{plan::RunbookKind, time::Moment};
+use baton_status::view::{RunView, StepDisplayState, StepView, TaskDisplayState, TaskView};
 
 use super::{
     line::{StyledLine, draw_all, paragraph},

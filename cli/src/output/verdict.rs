@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use baton_encoding::join_truncated;
-use baton_model::{
+use baton_status::{
     forecast::DataLoss,
     verdict::{GroupVerdict, ServiceState},
     view::GroupView,

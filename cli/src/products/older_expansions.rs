@@ -1,7 +1,7 @@
 //! Recognizes a stored group that this release would expand with later fixes.
 
-use baton_model::view::ExpansionStamp;
 use baton_planner::expand::BuiltInProduct;
+use baton_status::view::ExpansionStamp;
 
 use super::warnings::UpgradeWarning;
 

@@ -7,9 +7,9 @@ use baton_model::{
     digest::Digest,
     ids::GroupName,
     lint::{normalize_path, resolve_runbook_path},
-    view::GroupView,
     yaml::{self, SourcePosition, YamlNode},
 };
+use baton_status::view::GroupView;
 use serde::Serialize;
 
 use super::{

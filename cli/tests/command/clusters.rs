@@ -1,15 +1,18 @@
 //! Test fixtures: cluster and group views.
 
 use baton_model::{
-    alert,
     audit::AuditChainHead,
     digest::Digest,
+    host_resources::HostResources,
     ids::Epoch,
     plan::RunbookKind,
     time::{Moment, TimeSpan},
+};
+use baton_status::{
+    alert,
     view::{
-        ClusterView, CoordinatorView, GroupQuarterlyStats, GroupView, HostResources, HostView, LongestOutage,
-        MemberView, QuarterlyReportView, RunbookView,
+        ClusterView, CoordinatorView, GroupQuarterlyStats, GroupView, HostView, LongestOutage, MemberView,
+        QuarterlyReportView, RunbookView,
     },
 };
 

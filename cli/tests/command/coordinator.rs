@@ -11,13 +11,8 @@ use std::{
 };
 
 use baton_model::{
-    audit::AuditChainHead,
-    data_loss::DataLossEstimate,
-    digest::Digest,
-    discovery::DiscoveryResponse,
-    outcome::Fault,
+    audit::AuditChainHead, data_loss::DataLossEstimate, digest::Digest, discovery::DiscoveryResponse, outcome::Fault,
     time::Moment,
-    view::{AuditExportPage, ClusterView, MembershipChangeView, PlanView, RunView, SystemStatusView},
 };
 use baton_platform::{
     ca::{CaOptions, CertificateAuthority, CertificateOptions},
@@ -31,6 +26,7 @@ use baton_proto::v1::{
     operator_server::{Operator, OperatorServer},
     *,
 };
+use baton_status::view::{AuditExportPage, ClusterView, MembershipChangeView, PlanView, RunView, SystemStatusView};
 use baton_wire::fault::{mark_active_leader, not_leader, to_status};
 use serde::Serialize;
 use tokio_stream::{Stream, StreamExt as _};
@@ -225,7 +221,7 @@ impl MockOperatorApi {
     }
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl Certificates for MockOperatorApi {
     async fn ask(&self, _: Request<AskRequest>) -> GrpcResult<AskReply> {
         Err(Status::unimplemented("not supported by the mock"))
@@ -244,7 +240,7 @@ impl Certificates for MockOperatorApi {
     }
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl Operator for MockOperatorApi {
     async fn apply(&self, request: Request<ApplyRequest>) -> GrpcResult<ApplyReply> {
         self.with(|script| {

@@ -8,8 +8,8 @@ use baton_model::{
     ids::{HostName, SampleName},
     plan::RunbookKind,
     time::{Moment, TimeSpan},
-    view::{PlanView, RunView, SystemStatusView},
 };
+use baton_status::view::{PlanView, RunView, SystemStatusView};
 use serde_json::{Value, json};
 
 use crate::{

@@ -4,8 +4,6 @@ use baton_model::{
     author::{ChangeActor, ChangeAuthor},
     digest::Digest,
     ids::{Epoch, RunId, StepId},
-};
-use baton_model::{
     outcome::{DryRunObservation, Fault, TaskAttachment, TaskOutput},
     plan::{
         BlockingPrecheck, ExecutionPlan, MaintenanceWindowOccurrence, PlanDisplayText, PlanStage, PlanStep,
@@ -13,11 +11,10 @@ use baton_model::{
         UnreachableHostPolicy,
     },
     time::{Moment, TimeSpan},
-    view::{
-        AvailableRunCommandView, ChangeHistoryEntry, HostAwaitingFencingView, PlanView, RunSummary, RunView,
-        StepDisplayState, StepView, StepWaitConditionView, TaskDisplayState, TaskDryRunResult, TaskProgressView,
-        TaskView,
-    },
+};
+use baton_status::view::{
+    AvailableRunCommandView, ChangeHistoryEntry, HostAwaitingFencingView, PlanView, RunSummary, RunView,
+    StepDisplayState, StepView, StepWaitConditionView, TaskDisplayState, TaskDryRunResult, TaskProgressView, TaskView,
 };
 use serde_json::{Value, json};
 

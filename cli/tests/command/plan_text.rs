@@ -9,9 +9,11 @@ use baton_model::{
     parse::{parse_group, parse_runbook},
     plan::{PlannedTask, RunbookKind, StepCondition, StepOperation},
     time::Moment,
-    view::{PlanView, SitePlanGroupView, SitePlanView, StepDisplayState, TaskDisplayState, TaskDryRunResult},
 };
 use baton_planner::{GroupPlanningState, PlanRequest};
+use baton_status::view::{
+    PlanView, SitePlanGroupView, SitePlanView, StepDisplayState, TaskDisplayState, TaskDryRunResult,
+};
 use serde_json::{Value, json};
 
 use crate::{baton, documents};

@@ -3,11 +3,13 @@
 use baton_cli::output::{changes, cluster, groups, lost_rows, notifications, plan, run, style::OutputStyle, tree};
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
-    config_drift::ConfigDrift,
     notifications::NotificationSeverity,
     outcome::{DryRunObservation, Fault},
     plan::{PlannedCommandStdin, RunbookKind, StepFailurePolicy, StepOperation},
     readiness::RunbookReadiness,
+};
+use baton_status::{
+    config_drift::ConfigDrift,
     view::{
         AppliedGroupChange, AppliedNotificationConfig, ApplyResultView, ChangeHistoryEntry, ClusterView,
         ConfigDriftView, CoordinatorView, ExternalMonitorHeartbeatView, FailingNotificationChannelView,

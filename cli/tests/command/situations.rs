@@ -1,6 +1,6 @@
 //! Test fixtures: a self-healing PostgreSQL pair in eight situations, as the coordinators report them.
 
-use baton_model::view::GroupView;
+use baton_status::view::GroupView;
 use serde_json::{Value, json};
 
 const NOW: u64 = 1_790_000_000_000;

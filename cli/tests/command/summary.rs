@@ -5,11 +5,10 @@ use baton_cli::{
     output::{doctor, style::OutputStyle, summary},
 };
 use baton_model::{
+    assignment::ComponentHealth, notifications::NotificationSeverity, plan::RunbookKind, time::TimeSpan,
+};
+use baton_status::{
     alert::{AlertSeverity, GroupSummary, NotifiedAlerts},
-    assignment::ComponentHealth,
-    notifications::NotificationSeverity,
-    plan::RunbookKind,
-    time::TimeSpan,
     view::{ExpectedDowntimeReason, ExternalMonitorHeartbeatView, GroupView, LastPrimaryChangeView, SystemStatusView},
 };
 

@@ -2,12 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use baton_model::{
-    digest::Digest,
-    outcome::TaskAttachment,
-    plan::RunbookKind,
-    view::{RunView, StepDisplayState, TaskDisplayState},
-};
+use baton_model::{digest::Digest, outcome::TaskAttachment, plan::RunbookKind};
+use baton_status::view::{RunView, StepDisplayState, TaskDisplayState};
 
 use crate::{
     coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
@@ -16,7 +12,7 @@ use crate::{
 
 const CSV: &str = "table,key\npublic.session,id=7\npublic.session,id=8\n";
 
-fn finished_run_view(number: u64, kind: RunbookKind, steps: Vec<baton_model::view::StepView>) -> RunView {
+fn finished_run_view(number: u64, kind: RunbookKind, steps: Vec<baton_status::view::StepView>) -> RunView {
     let mut view = documents::finished(documents::view("running", steps), "succeeded", "");
     view.summary.id.number = number;
     view.summary.kind = kind;

@@ -3,7 +3,6 @@
 use std::{fs, path::Path};
 
 use baton_cli::{files::load_files, policy::describe_host_changes};
-use serde_json::Value;
 
 use crate::{
     baton::run,
@@ -73,19 +72,6 @@ fn invalid_changelog_is_reported_at_its_line() {
         let refused = run(directory.path(), &["check", "pom.yaml"]).expect(2).stdout;
         assert!(refused.starts_with("ours/product.yaml:3:") && refused.contains(expected), "{line}: {refused}");
     }
-}
-
-#[test]
-fn older_coordinator_gives_dry_run_without_diff() {
-    let env = CliTestEnv::new();
-    fs::write(env.path().join("pom.yaml"), POM).unwrap();
-    let leader = MockCoordinator::start(&env, MockCoordinatorState { group_exists: true, ..Default::default() });
-    let tried = env.run(&[&leader], &["apply", "pom.yaml", "--dry-run"]).expect(0);
-    assert!(tried.stdout.contains("changed") && tried.stderr.starts_with("No diff is available"), "{}", tried.stderr);
-    let document = env.run(&[&leader], &["apply", "pom.yaml", "--dry-run", "-o", "json"]).expect(0).stdout;
-    let document: Value = serde_json::from_str(&document).unwrap();
-    assert!(document["diff_available"] == false && document["changes"][0]["change"] == "changed", "{document}");
-    assert!(env.run(&[&leader], &["files", "pom"]).expect(5).stderr.starts_with("BTN-0208 "));
 }
 
 #[test]

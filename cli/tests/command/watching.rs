@@ -7,7 +7,7 @@ use crate::{
     documents,
 };
 
-fn state_with_run_views(views: Vec<baton_model::view::RunView>) -> MockCoordinatorState {
+fn state_with_run_views(views: Vec<baton_status::view::RunView>) -> MockCoordinatorState {
     MockCoordinatorState { views, ..MockCoordinatorState::default() }
 }
 

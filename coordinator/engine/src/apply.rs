@@ -334,7 +334,7 @@ fn close_run(state: &mut ReplicatedState, id: &RunId) {
     {
         group.open_run = None;
         if state.level.has(GatedClusterFeature::Supersession) {
-            crate::assign::forget_other_candidates(group);
+            crate::lease::forget_other_candidates(group);
         }
     }
     if state.runs.get(id).is_some_and(|run| run.plan.is_rehearsal()) {

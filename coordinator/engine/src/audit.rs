@@ -191,7 +191,7 @@ fn describe_site_move(start: &SiteMoveStart, result: &ProposalResult) -> String 
         format!("; {}, plan {}{loss}", describe_start(plan, result), digest.short())
     });
     let is_drill = start.runs.iter().any(|run| run.drill.is_some());
-    let kind = if is_drill { "drill" } else { baton_model::view::site_move_kind(start.forced) };
+    let kind = if is_drill { "drill" } else { baton_status::view::site_move_kind(start.forced) };
     format!("start {id}: {kind} from {} to {}{}", start.from, start.to, runs.collect::<String>())
 }
 

@@ -10,14 +10,14 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use crate::state::{
-    ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
-    run::{ActionAfterTaskCancellation, StepStatus, is_undo},
-};
 use crate::{
-    assign,
+    lease,
     level::{FeatureLevel, GatedClusterFeature},
     progress,
+    state::{
+        ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
+        run::{ActionAfterTaskCancellation, StepStatus, is_undo},
+    },
     supersession::is_takeover_step,
 };
 
@@ -337,7 +337,7 @@ fn leases(state: &ReplicatedState, run: &Run, now: Moment) -> Vec<PendingLeaseEx
                 run: run.id.clone(),
                 step: step.id.clone(),
                 index: *index,
-                hosts: assign::hosts_to_fence(group).filter(|host| !ended.contains_key(*host)).cloned().collect(),
+                hosts: lease::hosts_to_fence(group).filter(|host| !ended.contains_key(*host)).cloned().collect(),
                 ended: ended.keys().cloned().collect(),
                 run_for: now.since(run.started.when),
                 overridden: run.overridden("lease").map(str::to_owned),

@@ -12,6 +12,7 @@ pub mod codec;
 pub mod command;
 pub mod due;
 pub mod invariant;
+pub mod lease;
 pub mod level;
 pub mod progress;
 pub mod connection_check;

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    alert::{Alert, reminder_interval, without_response},
     author::ChangeActor,
     ids::{ChannelName, GroupName, RunId, WatchName},
     notifications::{AlertEscalation, AlertNotification, NotificationChannel, NotificationSeverity, NotificationState},
     time::{Moment, TimeSpan},
 };
+use baton_status::alert::{Alert, reminder_interval, without_response};
 
 use crate::{
     command::{DeliveredNotification, RaisedAlert},

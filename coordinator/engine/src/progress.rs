@@ -18,10 +18,10 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use crate::state::{ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus, run::StepStatus};
 use crate::{
-    assign,
+    lease,
     level::{FeatureLevel, GatedClusterFeature},
+    state::{ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus, run::StepStatus},
 };
 
 mod attempt;
@@ -312,7 +312,7 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
             }
             StepOperation::Transfer { detach_old, because } => {
                 let group = state.groups.get(&run.plan.group);
-                let needs_fencing = group.is_some_and(|group| assign::hosts_to_fence(group).next().is_some());
+                let needs_fencing = group.is_some_and(|group| lease::hosts_to_fence(group).next().is_some());
                 let overridden = run.overridden("lease").map(str::to_owned);
                 // If an operator has overridden the `lease` safety check, the run does not wait for unreachable hosts.
                 // Connected hosts must still report that they have stopped, except in older clusters (below feature

@@ -19,8 +19,8 @@ use baton_model::{
     readiness::LatestRunbookReadiness,
     runbook::{ADOPT, AUTO_START, CATCH_UP, START},
     time::Moment,
-    view::RollbackRecord,
 };
+use baton_status::view::RollbackRecord;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

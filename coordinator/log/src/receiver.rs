@@ -140,7 +140,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
     }
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl<A: RaftApplication, R: AsyncRuntime> RaftPeer for RaftPeerService<A, R> {
     async fn append(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let RaftRequest { majority_ago_ms, answered_ms, .. } = *request.get_ref();

@@ -6,8 +6,8 @@ use baton_model::{
     group::Group,
     ids::{HostName, MemberName},
     time::Moment,
-    view::UnexpectedPrimaryView,
 };
+use baton_status::view::UnexpectedPrimaryView;
 
 /// One host's recent reports of whether it is primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

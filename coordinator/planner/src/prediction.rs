@@ -11,8 +11,8 @@ use baton_model::{
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, PlannedTask, StepCondition, UnreachableHostPolicy},
     runbook::collect_strings,
-    view::{DryRunFailure, TaskDryRunResult},
 };
+use baton_status::view::{DryRunFailure, TaskDryRunResult};
 
 /// The actions that query a server. A dry run cannot predict their results, because the run stops, starts and promotes
 /// servers.

@@ -4,7 +4,7 @@
 //! run past an unreachable primary that nothing fences needs the operator's word that the primary is off. Whatever is
 //! unknown is no proof.
 
-use baton_engine::{assign, state};
+use baton_engine::{lease, state};
 use baton_model::{
     action::Capability,
     group::{AutomaticFailoverSetting, FailoverPolicy, Group},
@@ -197,7 +197,7 @@ pub fn hosts_without_fence<'g>(group: &'g state::Group, plan: &ExecutionPlan, is
 
 /// The old primary's hosts, unless it has a lease. Standbys that fence their primary are judged by their proof instead.
 fn unfenced_hosts<'g>(group: &'g state::Group, plan: &ExecutionPlan) -> impl Iterator<Item = &'g HostName> {
-    let has_lease = group.definition.lease.is_some() && assign::lease_holders(group).next().is_some();
+    let has_lease = group.definition.lease.is_some() && lease::lease_holders(group).next().is_some();
     let is_fenced = has_lease || group.is_fenced_by_standbys();
     group.definition.hosts.iter().filter(move |host| !is_fenced && plan.member_of(host).as_ref() == Some(&plan.old))
 }

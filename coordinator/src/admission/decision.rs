@@ -14,9 +14,9 @@ use baton_model::{
     replication::{MemberReplicationStatus, ReplicationMode, ReplicationRole, StandbyProblem},
     runbook::{ADOPT, MOVED_GUARD, STANDBY_GUARD},
     time::{Moment, TimeSpan},
-    view::TaskDryRunResult,
 };
 use baton_planner::prediction::failures_after_transfer;
+use baton_status::view::TaskDryRunResult;
 
 use crate::admission::{
     consent::{self, AdvanceConsent},

@@ -13,8 +13,8 @@ use baton_model::{
     ids::{HostName, StepId},
     outcome::{DryRunObservation, Fault},
     plan::{BlockingPrecheck, ExecutionPlan, PlanStep, PlannedTask, StepCondition, UnreachableHostPolicy},
-    view::TaskDryRunResult,
 };
+use baton_status::view::TaskDryRunResult;
 use futures::{StreamExt as _, stream};
 
 use crate::agents::sessions::AgentSessionRegistry;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use baton_engine::{
     apply::{automatic_start_blocker, start_blocker},
-    assign,
+    lease,
     state::{Group, MemberUnavailability, ReplicatedState, Run},
 };
 use baton_model::{
@@ -18,9 +18,9 @@ use baton_model::{
     replication::{MemberReplicationStatus, ReplicationPosition, ReplicationRole, StandbyProblem},
     runbook::ADOPT,
     time::Moment,
-    view::TaskDryRunResult,
 };
 use baton_planner::drift::PrimaryRoleDrift;
+use baton_status::view::TaskDryRunResult;
 
 use super::{
     consent::{self, AdvanceConsent},
@@ -107,8 +107,8 @@ impl GroupObservation {
         let members = group.into_iter().flat_map(|group| &group.definition.members);
         let unreachable_lease_holders = group.and_then(|group| {
             let holders: Vec<_> =
-                assign::lease_holders(group).filter(|host| !self.is_connected(host)).cloned().collect();
-            assign::max_lease_validity(group)
+                lease::lease_holders(group).filter(|host| !self.is_connected(host)).cloned().collect();
+            lease::max_lease_validity(group)
                 .filter(|_| !holders.is_empty() && !group.is_fenced_by_standbys())
                 .map(|validity| (holders, validity))
         });

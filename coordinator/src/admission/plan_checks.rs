@@ -13,8 +13,8 @@ use baton_model::{
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
     runbook::{collect_strings, expressions_of},
-    view::{DryRunFailure, TaskDryRunResult},
 };
+use baton_status::view::{DryRunFailure, TaskDryRunResult};
 use serde_json::Value;
 
 /// Checks that the operator has accepted the possible data loss. The acceptance covers only the estimate that the

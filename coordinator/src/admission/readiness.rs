@@ -18,9 +18,9 @@ use baton_model::{
     readiness::{RunbookReadiness, has_own_alert},
     runbook::{ADOPT, Runbook, RunbookInput, SingleOrParallelSteps},
     time::Moment,
-    view::ConfigDriftView,
 };
 use baton_planner::{PlanRequest, prediction::error_would_persist, validate::has_target};
+use baton_status::view::ConfigDriftView;
 
 use crate::state::definitions;
 

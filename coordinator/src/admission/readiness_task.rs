@@ -25,15 +25,14 @@ use baton_model::{
     plan::ExecutionPlan,
     readiness::{LatestRunbookReadiness, RunbookReadiness},
     time::{Moment, TimeSpan},
-    view::{RunbookReadinessView, RunbookView},
 };
 use baton_platform::supervisor::spawn_child;
+use baton_status::view::{RunbookReadinessView, RunbookView};
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use self::logins::LoginChecks;
-use crate::monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler};
 use crate::{
     admission::{
         RunAdmissionChecker, RunTrigger,
@@ -42,6 +41,7 @@ use crate::{
     agents::sessions::{AgentSessionRegistry, SessionId},
     blocking,
     leader_task::{LeaderTask, LeaderTaskActivation},
+    monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler},
     proposer::RaftProposer,
     state::{definitions, replica::StateReplica},
 };

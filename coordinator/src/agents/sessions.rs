@@ -10,12 +10,13 @@ use std::{
 
 use baton_model::{
     assignment::{ComponentHealth, ComponentProbeResult, EmergencyControl, LeaseReport},
+    host_resources::HostResources,
     ids::{GroupName, HostName, TaskId},
     outcome::{DryRunObservation, Fault},
     time::Moment,
-    view::{DuplicateAgentView, HostResources, TaskProgressView},
 };
 use baton_proto::v1::{Acknowledged, Hello, HighWaterMarks, ToAgent, to_agent};
+use baton_status::view::{DuplicateAgentView, TaskProgressView};
 use baton_wire::length::check_to_agent;
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},

@@ -77,7 +77,7 @@ impl AgentApi {
     }
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl AgentSessions for AgentApi {
     type SessionStream = Pin<Box<dyn Stream<Item = Result<ToAgent, Status>> + Send>>;
 

@@ -18,8 +18,8 @@ use baton_model::{
     outcome::Fault,
     parse::parse_access,
     time::TimeSpan,
-    view::AppliedGroupChange,
 };
+use baton_status::view::AppliedGroupChange;
 use baton_wire::fault::to_status;
 use futures::{StreamExt as _, stream};
 use tonic::Status;

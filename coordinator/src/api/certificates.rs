@@ -179,7 +179,7 @@ fn read_ca_rotation(file: &Path) -> Bytes {
     }
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl Certificates for CertificatesApi {
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskReply>, Status> {
         let identity = of_request(&request)?;

@@ -55,7 +55,8 @@ impl OperatorApi {
 #[cfg(test)]
 mod tests {
     use baton_engine::command::LogCommand;
-    use baton_model::{data_loss::TimestampedHostSample, time::TimeSpan, view::SystemStatusView};
+    use baton_model::{data_loss::TimestampedHostSample, time::TimeSpan};
+    use baton_status::view::SystemStatusView;
     use serde_json::json;
 
     use super::*;

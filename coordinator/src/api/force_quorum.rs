@@ -11,9 +11,9 @@ use baton_model::{
     author::{ChangeActor, ChangeAuthor},
     outcome::Fault,
     time::TimeSpan,
-    view::MembershipChangeView,
 };
 use baton_proto::v1::ClusterRequest;
+use baton_status::view::MembershipChangeView;
 use baton_wire::fault::{not_leader, to_status};
 use tonic::Status;
 

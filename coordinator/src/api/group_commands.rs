@@ -13,9 +13,9 @@ use baton_model::{
     ids::{GroupName, HostName, MemberName},
     plan::ExecutionPlan,
     time::TimeSpan,
-    view::ComponentView,
 };
 use baton_proto::act::{ActCommand, AutoAction};
+use baton_status::view::ComponentView;
 use serde_json::{Value, json};
 use tonic::Status;
 
@@ -134,7 +134,7 @@ impl OperatorApi {
         };
         let find_enforcing = |state: &ReplicatedState| {
             let group = state.groups.get(name).filter(|group| group.definition.lease.is_some())?;
-            baton_engine::assign::lease_holders(group).find(|host| !is_suspended(group, host)).cloned()
+            baton_engine::lease::lease_holders(group).find(|host| !is_suspended(group, host)).cloned()
         };
 
         let deadline = tokio::time::Instant::now() + SUSPENSION_TIMEOUT.to_std();

@@ -1,10 +1,8 @@
 //! Returns the stored files of a group, for `baton files` and for the diff of `baton apply --dry-run`.
 
 use baton_engine::command::DefinitionSource;
-use baton_model::{
-    ids::GroupName,
-    view::{GroupFilesView, StoredFileView},
-};
+use baton_model::ids::GroupName;
+use baton_status::view::{GroupFilesView, StoredFileView};
 use bytes::Bytes;
 use tonic::Status;
 

@@ -16,12 +16,12 @@ use baton_model::{
     group::Group,
     ids::{GroupName, HostName, MemberName},
     outcome::Fault,
-    view::AppliedGroupChange,
 };
 use baton_planner::{
     GroupPlanningState,
     assign::{assignments, components_without_alert},
 };
+use baton_status::view::AppliedGroupChange;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::{sync::Semaphore, time::timeout};

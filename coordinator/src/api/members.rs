@@ -11,14 +11,12 @@ use std::{
 
 use baton_engine::{command::LogCommand, level::FeatureLevel};
 use baton_log::{MembershipVersion, PeerQuarantineReason, RaftLogError, RaftMember};
-use baton_model::{
-    audit::AuditRecord,
-    author::ChangeActor,
+use baton_model::{audit::AuditRecord, author::ChangeActor, ids::HostName};
+use baton_proto::v1::ClusterRequest;
+use baton_status::{
     history::{self, HistoryLineKind},
-    ids::HostName,
     view::{ClusterView, FeatureLevelUpgradeBlocker, MembershipChangeView},
 };
-use baton_proto::v1::ClusterRequest;
 use baton_wire::fault::{not_leader, to_status};
 use tonic::Status;
 

@@ -12,8 +12,8 @@ use baton_model::{
     lint::{ConfigFileKind, check_values, detect_file_kind},
     notifications::{NotificationConfig, NotificationSeverity},
     parse::parse_notices,
-    view::AppliedNotificationConfig,
 };
+use baton_status::view::AppliedNotificationConfig;
 use baton_wire::fault::to_status;
 use bytes::Bytes;
 use tonic::Status;

@@ -14,12 +14,12 @@ use baton_model::{
     ids::{GroupName, HostName, RunId, SiteMoveId, StepId},
     outcome::Fault,
     time::TimeSpan,
-    view::{AppliedGroupChange, ApplyResultView, ClusterView},
 };
 use baton_proto::{
     act::{ActCommand, AutoAction, RunAction, VERBS},
     v1::{ActRequest, ApplyRequest},
 };
+use baton_status::view::{AppliedGroupChange, ApplyResultView, ClusterView};
 use baton_wire::fault::to_status;
 use bytes::Bytes;
 use tonic::Status;
@@ -47,8 +47,7 @@ use crate::{
     peers::{discovery::PeerAnnouncements, reachability::ReachabilityPoller},
     proposer::{RaftProposer, scoped_request_id},
     state::{definitions, replica::StateReplica},
-    triggers::repairs::NeededRepairs,
-    triggers::scheduler,
+    triggers::{repairs::NeededRepairs, scheduler},
     views,
 };
 

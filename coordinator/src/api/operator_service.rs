@@ -43,7 +43,7 @@ impl OperatorService {
     }
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl Operator for OperatorService {
     type WatchStream = GrpcStream<WatchReply>;
     type ReadTaskFileStream = GrpcStream<FileChunk>;

@@ -38,7 +38,7 @@ pub struct PeerApi {
     pub notification_sender: NotificationSender,
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl Coordinators for PeerApi {
     async fn reached(&self, request: Request<ReachedRequest>) -> Result<Response<ReachedReply>, Status> {
         require_coordinator(&request)?;

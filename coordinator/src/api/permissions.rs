@@ -13,12 +13,12 @@ use baton_model::{
     author::ChangeActor,
     ids::{GroupName, RunId, RunbookName, StepId},
     outcome::Fault,
-    view::{PlanView, RunView, SiteMoveView},
 };
 use baton_proto::{
     act::{ActCommand, AutoAction, DrillAction, RunAction},
     v1::{ActRequest, PlanRequest},
 };
+use baton_status::view::{PlanView, RunView, SiteMoveView};
 use baton_wire::fault::{from_status, to_status};
 use tonic::Status;
 

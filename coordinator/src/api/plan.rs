@@ -16,10 +16,10 @@ use baton_model::{
     plan::{ExecutionPlan, RunbookKind},
     runbook::CATCH_UP,
     time::{Moment, TimeSpan},
-    view::PlanView,
 };
 use baton_planner::{DependencyPrimaries, PlanRequest as PlannerRequest, target::is_last_resort};
 use baton_proto::v1::{PlanRequest, StartReply, StartRequest};
+use baton_status::view::PlanView;
 use baton_wire::fault::to_status;
 use bytes::Bytes;
 use tonic::Status;

@@ -9,7 +9,7 @@ use tonic::Status;
 use super::{
     discovery::parse_host_and_query,
     errors::{error_status, parse_name},
-    views::parse_run_and_task,
+    run_views::parse_run_and_task,
 };
 
 pub(super) enum DocumentQuery {

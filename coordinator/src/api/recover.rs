@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use baton_model::{alert, author::ChangeActor, ids::GroupName, outcome::Fault, view::MembershipChangeView};
+use baton_model::{author::ChangeActor, ids::GroupName, outcome::Fault};
 use baton_proto::v1::ClusterRequest;
+use baton_status::{alert, view::MembershipChangeView};
 use baton_wire::fault::to_status;
 use tonic::Status;
 

@@ -8,8 +8,8 @@ use std::io;
 use baton_model::{
     ids::{HostName, StepId},
     outcome::{DryRunObservation, TaskOutput},
-    view::{RunView, TaskDryRunResult},
 };
+use baton_status::view::{RunView, TaskDryRunResult};
 use serde::Serialize;
 use serde_json::{Value, json};
 

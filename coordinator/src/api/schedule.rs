@@ -233,9 +233,10 @@ mod tests {
     use std::time::Duration;
 
     use baton_engine::command::AutomaticFailoverAction;
-    use baton_model::{ids::RunId, plan::RunbookKind, time::TimeSpan, view::ScheduledRunView};
+    use baton_model::{ids::RunId, plan::RunbookKind, time::TimeSpan};
     use baton_platform::{clock::ManualClock, dial::TcpDialer};
     use baton_proto::v1::Hello;
+    use baton_status::view::ScheduledRunView;
 
     use super::*;
     use crate::{

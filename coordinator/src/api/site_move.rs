@@ -13,12 +13,12 @@ use baton_model::{
     outcome::Fault,
     plan::ExecutionPlan,
     time::{Moment, TimeSpan},
-    view::{GroupPhases, PlanView, SitePlanGroupView, SitePlanView, site_blocked_error},
 };
 use baton_proto::{
     act::{ActCommand, RunAction},
     v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest},
 };
+use baton_status::view::{GroupPhases, PlanView, SitePlanGroupView, SitePlanView, site_blocked_error};
 use baton_wire::fault::{from_status, to_status};
 use bytes::Bytes;
 use futures::future::join_all;

@@ -11,9 +11,9 @@ use baton_model::{
     ids::{HostName, RunId},
     outcome::Fault,
     passwords::PasswordMask,
-    view::{CatchUpProgress, RunView},
 };
 use baton_proto::v1::{FileChunk, ReadTaskFileRequest, TaskId, WatchReply};
+use baton_status::view::{CatchUpProgress, RunView};
 use baton_wire::fault::{not_leader, to_status};
 use bytes::Bytes;
 use tokio::{sync::mpsc, time::Instant};

@@ -1,4 +1,4 @@
-//! Builds the JSON views that operators request. Each view is built from a copy of the replicated state, so that the
+//! Builds the status views that operators request. Each view is built from a copy of the replicated state, so that the
 //! state lock is not held.
 //!
 //! The operator API has already authorized the caller. Work that grows with the number of hosts and steps runs in the
@@ -6,33 +6,22 @@
 
 use std::collections::BTreeSet;
 
-use baton_engine::state::Run;
-use baton_macros::async_trait;
-use baton_model::{
+use async_trait::async_trait;
+use baton_model::{ids::GroupName, time::Moment};
+use baton_status::{
     alert::{self, Alert},
-    audit::AuditRecord,
-    author::ChangeActor,
-    ids::{GroupName, HostName, RunId, StepId},
-    quarter::CalendarQuarter,
-    time::Moment,
     verdict::GroupVerdict,
-    view::{AuditExportPage, GroupView, QuarterlyReportView, RunView, StaleStateView, SystemStatusView},
+    view::{GroupView, StaleStateView, SystemStatusView},
 };
-use baton_wire::{fault::to_status, length::RESPONSE_BYTES_MAX};
+use baton_wire::length::RESPONSE_BYTES_MAX;
 use bytes::Bytes;
 use serde::Serialize;
 use tonic::Status;
 
-use super::{
-    errors::{error_status, parse_name, run_not_found},
-    gate::StateFreshness,
-    operator::OperatorApi,
-    response_size,
-};
-use crate::authorization::host_access;
+use super::{errors::error_status, gate::StateFreshness, operator::OperatorApi};
 use crate::{
     admission::{permanent_slots, role_drift},
-    authorization::{AuthorizationTarget, OperatorApiCall, VisibleGroups},
+    authorization::{VisibleGroups, host_access},
     blocking,
     cluster::recovery::DisasterRecoveryStatus,
     forecast::{FailedRecoveries, ForecastInput, forecast},
@@ -44,8 +33,6 @@ use crate::{
 
 /// Bytes of an API response that are reserved for everything except the JSON payload.
 const ENVELOPE_BYTES: usize = 64 << 10;
-/// Maximum bytes of audit trail lines per response.
-const AUDIT_BYTES: usize = 4 << 20;
 
 pub(super) fn json<T: Serialize>(value: &T) -> Bytes {
     serde_json::to_vec(value).expect("views have string keys and no failing serializers").into()
@@ -61,51 +48,7 @@ pub(super) fn document<T: Serialize>(value: &T) -> Result<Bytes, Status> {
     Err(error_status(btn::RESPONSE_TOO_LARGE, message, "Request less data: a single group or a single run."))
 }
 
-/// Parses a run ID such as `pom-17`. A step and host may follow, as in `pom-17 4 db1`, to request that task's
-/// untruncated output.
-pub(super) fn parse_run_and_task(text: &str) -> Result<(RunId, Option<(StepId, HostName)>), Status> {
-    let Some((run, task)) = text.split_once(' ') else { return Ok((parse_name(text)?, None)) };
-    let (step, host) = task.rsplit_once(' ').unwrap_or((task, ""));
-    Ok((parse_name(run)?, Some((StepId(step.to_owned()), parse_name(host)?))))
-}
-
 impl OperatorApi {
-    /// The error for a run that never existed or is no longer retained.
-    pub(super) fn run_not_found(&self, id: &RunId) -> Status {
-        self.log.with(|replica| run_not_found(&replica.state, id))
-    }
-
-    /// Builds the full view of a run. Slow if the run has many hosts.
-    fn run_view(&self, id: &RunId) -> Result<RunView, Status> {
-        let now = self.proposer.now();
-        let state = self.log.with(|replica| replica.run(id)).ok_or_else(|| self.run_not_found(id))?;
-        let run = &state.runs[id];
-        let mut view = views::run::view(run, state.level, &self.sessions, now);
-        if view.summary.over {
-            view.catch_up = self.log.with(|replica| views::run::catch_up_progress(&replica.state, id, now));
-        }
-        if let Some(awaited) = views::fencing_waits::pending_transfer(&state, run) {
-            let term = self.log.leadership().borrow().term;
-            awaited.add_to_view(&mut view, &self.sessions, |group, host| {
-                self.lease_renewal.expired_for(term, group, host)
-            });
-        }
-        Ok(view)
-    }
-
-    /// The run's view, truncated to fit a response. The selected task's output stays complete.
-    pub(super) fn truncated_run_view(
-        &self,
-        actor: &ChangeActor,
-        id: &RunId,
-        selection: Option<&(StepId, HostName)>,
-    ) -> Result<RunView, Status> {
-        let mut view = self.run_view(id)?;
-        self.mark_refused_commands(actor, &mut view);
-        response_size::fit_run(&mut view, selection);
-        Ok(view)
-    }
-
     pub(super) async fn group(&self, group: &GroupName, freshness: StateFreshness) -> Result<Bytes, Status> {
         let recovery_obstacle = match freshness {
             StateFreshness::Current => self.recovery().status().await.obstacle,
@@ -265,48 +208,6 @@ impl OperatorApi {
         Some(view)
     }
 
-    /// Returns the audit trail, starting at line `from`.
-    pub(super) async fn audit(&self, from: &str) -> Result<Bytes, Status> {
-        let from: u64 = parse_name(from)?;
-        let (head, trail) = self.log.with(|replica| (replica.state.audit.trail.clone(), replica.audit.clone()));
-        let none = || {
-            let remedy = "The audit trail starts once all coordinators are upgraded. Run \"baton cluster members\" \
-                 to see which are not.";
-            error_status(btn::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
-        };
-        let head = head.ok_or_else(none)?;
-        let part = blocking::run_queued(|| trail.read(from, AUDIT_BYTES)).await.map_err(|fault| to_status(&fault))?;
-        Ok(json(&AuditExportPage { head, lines: part.lines, next: part.next }))
-    }
-
-    /// Builds the quarterly report. `selection` is a quarter such as `2026-Q4`, optionally followed by the names of the
-    /// groups to include.
-    pub(super) async fn quarterly_report(&self, actor: &ChangeActor, selection: &str) -> Result<Bytes, Status> {
-        let mut parts = selection.split(' ');
-        let quarter: CalendarQuarter = parse_name(parts.next().unwrap_or_default())?;
-        let mut groups: Vec<GroupName> = parts.map(parse_name).collect::<Result<_, _>>()?;
-        for group in &groups {
-            self.authorize(actor, OperatorApiCall::View, AuthorizationTarget::group(group))?;
-            self.with_group(group, |_| Ok(()))?;
-        }
-        let (visibility, now) = (self.visible_groups(actor), self.proposer.now());
-        if groups.is_empty() {
-            let visible = |group: &&GroupName| visibility.contains(group);
-            groups = self.log.with(|replica| replica.state.groups.keys().filter(visible).cloned().collect());
-        }
-        blocking::run_queued(|| {
-            let line = |name: &GroupName| {
-                let group = self.log.with(|replica| replica.state.groups.get(name).cloned())?;
-                let definition = definitions::group_of(&group).ok();
-                let objective = definition.as_ref().and_then(|definition| definition.objective.as_ref());
-                Some(views::quarter::group_report(name, &group, objective, quarter, now))
-            };
-            let groups = groups.iter().filter_map(line).collect();
-            document(&QuarterlyReportView { quarter: quarter.to_string(), groups, now })
-        })
-        .await
-    }
-
     pub(super) async fn hosts(&self, visibility: &VisibleGroups) -> Result<Bytes, Status> {
         let survey = self.reachability.snapshot().await;
         let now = self.proposer.now();
@@ -319,37 +220,6 @@ impl OperatorApi {
             document(&hosts)
         })
         .await
-    }
-
-    /// Whether any audit trail line about `name` matches the predicate. Unreadable lines are ignored.
-    pub(super) async fn has_audit_line(&self, name: &str, matches: fn(&AuditRecord, &str) -> bool) -> bool {
-        let trail = self.log.with(|replica| replica.audit.clone());
-        blocking::run_queued(|| {
-            let (mut next, mut found) = (1, false);
-            while !found {
-                let part = trail.read(next, AUDIT_BYTES).ok().filter(|part| !part.lines.is_empty());
-                let Some(part) = part else { break };
-                let mut lines = part.lines.iter().filter_map(|line| serde_json::from_str::<AuditRecord>(line).ok());
-                found = lines.any(|line| matches(&line, name));
-                next = part.next;
-            }
-            found
-        })
-        .await
-    }
-
-    /// The runs of one group, or of all groups.
-    pub(super) fn runs(&self, group: Option<&GroupName>, visibility: &VisibleGroups) -> Result<Bytes, Status> {
-        let now = self.proposer.now();
-        // Build the run summaries while holding the state lock. That is cheaper than copying whole runs out of the
-        // state.
-        let runs: Vec<_> = self.log.with(|replica| {
-            let is_selected =
-                |run: &&Run| group.is_none_or(|group| run.id.group == *group) && visibility.contains(&run.id.group);
-            let runs = replica.state.runs.values().filter(is_selected);
-            runs.map(|run| views::run::summary(run, now)).collect()
-        });
-        document(&runs)
     }
 }
 
@@ -442,7 +312,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn runbook_readiness_is_recorded_only_after_cluster_upgrade() {
+    async fn runbook_readiness_is_recorded() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         let shop: GroupName = "shop".parse().expect("a name");
@@ -453,12 +323,7 @@ pub(super) mod tests {
             serde_json::from_slice(&api.status(&VisibleGroups::default()).await.expect("a status"))
                 .expect("a document");
         let ready = status.groups[0].runbooks[0].ready.as_ref().expect("readiness was checked");
-        assert_eq!((&ready.readiness, recorded()), (&RunbookReadiness::Ready, 0));
-        api.proposer.raise_level().await.expect("the feature level is raised");
-        for _ in 0..2 {
-            api.readiness.check_now(&shop).await;
-            assert_eq!(recorded(), 1);
-        }
+        assert_eq!((&ready.readiness, recorded()), (&RunbookReadiness::Ready, 1));
     }
 
     /// Regression test: building a large status or plan used to block Raft log entries and lease renewals for so long
@@ -490,19 +355,19 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn audit_trail_starts_only_after_cluster_upgrade() {
+    async fn audit_trail_is_exported_up_to_its_head() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
-        let none = api.audit("1").await.expect_err("the feature level is too low");
-        assert!(none.message().starts_with("BTN-0220 "), "{none}");
-        api.proposer.raise_level().await.expect("an answer");
-        let part: AuditExportPage = serde_json::from_slice(&api.audit("1").await.expect("lines")).expect("a document");
-        assert_eq!((part.lines.len(), part.next, part.head.lines), (1, 2, 1));
+
+        let part: baton_status::view::AuditExportPage =
+            serde_json::from_slice(&api.audit("1").await.expect("lines")).expect("a document");
+        assert_eq!((part.lines.len(), part.next, part.head.lines), (2, 3, 2));
         let status: SystemStatusView =
             serde_json::from_slice(&api.status(&VisibleGroups::default()).await.expect("a status"))
                 .expect("a document");
         assert_eq!(status.cluster.audit, Some(part.head));
-        let beyond: AuditExportPage = serde_json::from_slice(&api.audit("2").await.expect("none")).expect("a document");
-        assert_eq!((beyond.lines.len(), beyond.next), (0, 2));
+        let beyond: baton_status::view::AuditExportPage =
+            serde_json::from_slice(&api.audit("3").await.expect("none")).expect("a document");
+        assert_eq!((beyond.lines.len(), beyond.next), (0, 3));
     }
 }

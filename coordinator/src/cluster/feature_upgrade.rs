@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use baton_engine::level::FeatureLevel;
 use baton_log::{LeadershipState, RaftLog};
-use baton_model::view::FeatureLevelUpgradeBlocker;
+use baton_status::view::FeatureLevelUpgradeBlocker;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use baton_engine::{assign, state::ReplicatedState};
+use baton_engine::{lease, state::ReplicatedState};
 use baton_log::RaftLog;
 use baton_model::{ids::HostName, time::TimeSpan};
 
@@ -63,7 +63,7 @@ impl LeaseHolderConnectivity {
         let mut has_changed = reached != self.reached;
         self.reached = reached;
         if std::mem::replace(&mut self.index, state.index) != state.index {
-            let holders = || state.groups.values().flat_map(assign::hosts_to_fence);
+            let holders = || state.groups.values().flat_map(lease::hosts_to_fence);
             if !self.holders_by_group.iter().eq(holders()) {
                 self.holders_by_group = holders().cloned().collect();
                 (self.holders, has_changed) = (holders().cloned().collect(), true);

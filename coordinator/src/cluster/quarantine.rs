@@ -4,8 +4,9 @@
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use baton_log::{PeerQuarantineReason, RaftLog};
-use baton_model::{outcome::Fault, view::QuarantineReason};
+use baton_model::outcome::Fault;
 use baton_platform::atomic_file::{self, AtomicWriteOptions};
+use baton_status::view::QuarantineReason;
 use tokio_util::sync::CancellationToken;
 
 use crate::state::replica::StateReplica;

@@ -18,8 +18,8 @@ use baton_model::{
     group::Group,
     ids::{GroupName, HostName, MemberName},
     outcome::Fault,
-    view::{ClusterView, RecoveryObstacle},
 };
+use baton_status::view::{ClusterView, RecoveryObstacle};
 
 use crate::{
     agents::sessions::AgentSessionRegistry,

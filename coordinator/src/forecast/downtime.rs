@@ -1,6 +1,6 @@
 //! Estimates the downtime of a recovery: the waits that the group file implies, and the steps as earlier runs took them.
 
-use baton_engine::{assign, state::Group};
+use baton_engine::{lease, state::Group};
 use baton_model::{
     ended_run::{FinishedRunSummary, RunResult},
     group::{AGENT_RECONNECT_TIME, FailoverPolicy},
@@ -51,7 +51,7 @@ pub(super) fn of_failover(loss: &Loss<'_>, runbook: &RunbookName, policy: Option
     };
     let steps = time_steps(group, runbook).or_else(of_switchover);
     let has_quorum_fencing = group.replication.set.required_acks > 0 && group.has_quorum_fencing();
-    let lease = assign::max_lease_validity(group).filter(|_| loss.is_host_lost && !has_quorum_fencing);
+    let lease = lease::max_lease_validity(group).filter(|_| loss.is_host_lost && !has_quorum_fencing);
     let start = policy.map_or(TimeSpan(0), |policy| time_until_start(loss, policy));
     let span = TimeSpan(start.0 + steps.unwrap_or(STEPS_MIN).0).max(lease.unwrap_or_default());
     Downtime { span, timed: steps.is_some() }

@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use baton_model::{
-    forecast::{DataLoss, ForecastOutcome, Recovery},
     group::Group,
     ids::{HostName, SiteName},
 };
+use baton_status::forecast::{DataLoss, ForecastOutcome, Recovery};
 
 use super::site_of_host;
 

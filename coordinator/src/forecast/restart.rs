@@ -3,12 +3,12 @@
 use baton_engine::state::RepairTarget;
 use baton_model::{
     action::Capability,
-    forecast::{DataLoss, ForecastOutcome, Recovery},
     group::FailoverPolicy,
     ids::RunbookName,
     replication::{ReplicationMode, StandbyProblem},
     runbook::START,
 };
+use baton_status::forecast::{DataLoss, ForecastOutcome, Recovery};
 
 use super::{
     ForecastInput, Loss,

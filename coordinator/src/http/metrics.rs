@@ -12,8 +12,9 @@ use std::{
 };
 
 use baton_log::FsyncLatencyStats;
-use baton_model::{ids::GroupName, time::Moment, view::SystemStatusView};
+use baton_model::{ids::GroupName, time::Moment};
 use baton_platform::tls::ReloadableTlsIdentity;
+use baton_status::view::SystemStatusView;
 use baton_web::{
     UNCONFIRMED_MAX,
     metrics::{DurationHistogram, MetricDefinition, MetricsWriter, ProcessMetrics},

@@ -9,9 +9,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use baton_engine::{assign, state::Group};
+use async_trait::async_trait;
+use baton_engine::{assign, lease, state::Group};
 use baton_log::RaftLog;
-use baton_macros::async_trait;
 use baton_model::{
     assignment::HostRole,
     ids::{GroupName, HostName},
@@ -75,13 +75,13 @@ impl HttpStatusProvider {
                 let part = assign::host_role_with(group, yielding, member.as_ref());
                 // Check the lease only if this host holds one, which means that it has a component that must stop when
                 // the lease expires. Any other host reports the role of the group member that it belongs to.
-                let holds = assign::lease_holders(group).any(|holder| holder == host);
+                let holds = lease::lease_holders(group).any(|holder| holder == host);
                 let status = self.build_role_status(name, group, part, holds.then_some(host));
                 Some(HostRoleStatus { member: member.map(|member| member.to_string()), ..status })
             }
             None => {
                 let part = assign::host_role_with(group, yielding, Some(&group.primary));
-                let holders: Vec<&HostName> = assign::lease_holders(group).collect();
+                let holders: Vec<&HostName> = lease::lease_holders(group).collect();
                 let each = holders.iter().map(|host| self.build_role_status(name, group, part, Some(host)));
                 // The host with the worst status determines the group's status.
                 let worst = each.min_by_key(|status| (status.primary, status.lease_left_ms));

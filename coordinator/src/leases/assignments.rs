@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use baton_engine::{assign, state};
+use baton_engine::{assign, lease, state};
 use baton_log::RaftLog;
 use baton_model::{
     assignment::{GROUPS_MAX, HostRole, RoleAssignment, RoleAssignmentList, SupervisionSettings},
@@ -341,7 +341,7 @@ fn newly_removed_groups(
 /// components. If the group has no lease, returns all of its hosts, because any of them may run primary-only services.
 fn hosts_keeping_assignment(group: &state::Group) -> BTreeSet<HostName> {
     match group.definition.lease {
-        Some(_) => assign::lease_holders(group).cloned().collect(),
+        Some(_) => lease::lease_holders(group).cloned().collect(),
         None => group.definition.hosts.clone(),
     }
 }

@@ -10,7 +10,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use baton_engine::{assign, command::LogCommand, due::PendingLeaseExpiryWait, state::Group};
+use baton_engine::{command::LogCommand, due::PendingLeaseExpiryWait, lease, state::Group};
 use baton_log::RaftLog;
 use baton_model::ids::{Epoch, GroupName, HostName, RunId};
 use tokio::time::Instant;
@@ -137,7 +137,7 @@ impl FencingTracker {
             let is_leased = |group: &Group| group.definition.lease.is_some() || !group.replication.failsafe.is_empty();
             for (name, group) in replica.state.groups.iter().filter(|(_, group)| is_leased(group)) {
                 let awaited = leases.iter().find(|due| due.run.group == *name);
-                for host in assign::lease_candidates(&replica.state, name) {
+                for host in lease::lease_candidates(&replica.state, name) {
                     let report = context
                         .sessions
                         .last_report(host, name)
@@ -242,7 +242,7 @@ impl FencingTracker {
                 group.open_run.is_none() && is_removed && group.replication.failsafe.is_empty()
             });
             dropped
-                .map(|(name, group)| (name.clone(), group.defined, assign::lease_holders(group).cloned().collect()))
+                .map(|(name, group)| (name.clone(), group.defined, lease::lease_holders(group).cloned().collect()))
                 .collect()
         });
         let mut commands = Vec::new();

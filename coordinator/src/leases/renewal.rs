@@ -12,10 +12,7 @@ use std::{
     time::Duration,
 };
 
-use baton_engine::{
-    assign::{self, is_demoting},
-    state::ReplicatedState,
-};
+use baton_engine::{assign::is_demoting, lease, state::ReplicatedState};
 use baton_log::RaftLog;
 use baton_model::{
     assignment::LeaseRenewalMessage,
@@ -199,7 +196,7 @@ impl LeaseRenewalManager {
                 return Vec::new();
             }
             let leased = replica.state.groups.iter();
-            leased.filter_map(|(name, group)| Some((name.clone(), assign::max_lease_validity(group)?))).collect()
+            leased.filter_map(|(name, group)| Some((name.clone(), lease::max_lease_validity(group)?))).collect()
         });
         for (name, span) in longest {
             let entry = term_state.longest.entry(name).or_insert(span);

@@ -12,15 +12,17 @@ use std::{
 
 use baton_log::RaftLog;
 use baton_model::{
-    config_drift::{ConfigDrift, HostSettingsMap, parse_settings},
     group::{ConfigDriftCheckDefinition, DriftReportingMode, Group},
     ids::{GroupName, HostName, MemberName, SampleName},
     outcome::Fault,
     time::Moment,
-    view::ConfigDriftView,
 };
 use baton_planner::sample::{HostStatusQuery, comparison_queries};
 use baton_platform::supervisor::spawn_child;
+use baton_status::{
+    config_drift::{ConfigDrift, HostSettingsMap, parse_settings},
+    view::ConfigDriftView,
+};
 use serde_json::Value;
 use tokio::{sync::Semaphore, time::Instant};
 

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use baton_engine::{
-    assign,
     command::LogCommand,
+    lease,
     state::{Group, ReplicatedState},
 };
 use baton_log::RaftLog;
@@ -121,7 +121,7 @@ impl EmergencyRecorder {
     /// A host that this coordinator has never heard from may have no agent yet.
     fn is_primary_unreachable(&self, group: &Group) -> bool {
         // Without managed replication, only a lease fences the primary.
-        let mut holders = assign::lease_holders(group);
+        let mut holders = lease::lease_holders(group);
         let only_holder = holders.next().filter(|_| holders.next().is_none());
         group.primary_database_host().or(only_holder).is_some_and(|host| {
             self.sessions.session_of(host).is_none()
@@ -150,7 +150,7 @@ impl EmergencyRecorder {
     /// A recorded loss is checked again, because the server may return without its agent.
     async fn record_primary(&self, name: &GroupName, group: &Group, checked_at: &mut Instant) {
         let is_unreachable = self.is_primary_unreachable(group);
-        let lease = assign::max_lease_validity(group).filter(|_| !group.is_primary_lost());
+        let lease = lease::max_lease_validity(group).filter(|_| !group.is_primary_lost());
         if is_unreachable && checked_at.elapsed() < lease.unwrap_or(LOSS_DELAY).to_std() {
             return;
         }

@@ -10,22 +10,24 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use baton_engine::{
     command::{DeliveredNotification, LogCommand},
     notifications::{self, AlertChanges, AlertTracker, PendingNotification},
 };
 use baton_log::RaftLog;
-use baton_macros::async_trait;
 use baton_model::{
-    alert::Alert,
     ids::ChannelName,
     notifications::{AlertNotification, NotificationConfig},
     outcome::Fault,
     parse::parse_notices,
-    view::{ExternalMonitorHeartbeatView, FailingNotificationChannelView, NotificationTestResultView},
 };
 use baton_platform::supervisor::spawn_child;
 use baton_proto::v1::{TryChannelRequest, coordinators_client::CoordinatorsClient};
+use baton_status::{
+    alert::Alert,
+    view::{ExternalMonitorHeartbeatView, FailingNotificationChannelView, NotificationTestResultView},
+};
 use futures::future::join_all;
 use tokio::time::Instant;
 use tonic::Code;

@@ -4,7 +4,8 @@
 use std::{collections::BTreeMap, fmt};
 
 use baton_engine::level::FeatureLevel;
-use baton_model::{outcome::Fault, view::FeatureLevelUpgradeBlocker};
+use baton_model::outcome::Fault;
+use baton_status::view::FeatureLevelUpgradeBlocker;
 
 /// The feature level (Raft log format version) that each coordinator supports, or `None` if it did not respond.
 /// Non-voters are included, because they read the same log.

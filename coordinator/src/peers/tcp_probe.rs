@@ -146,14 +146,14 @@ mod tests {
     /// A fake network in which every name resolves to these addresses.
     struct StaticDnsResolver(Vec<SocketAddr>);
 
-    #[baton_macros::async_trait]
+    #[async_trait::async_trait]
     impl HostResolver for StaticDnsResolver {
         async fn resolve(&self, _: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
             Ok(self.0.clone())
         }
     }
 
-    #[baton_macros::async_trait]
+    #[async_trait::async_trait]
     impl Dialer for StaticDnsResolver {
         async fn dial(&self, address: &HostPort) -> io::Result<BoxedByteStream> {
             Ok(Box::new(connect(self, address.host(), address.port()).await?))

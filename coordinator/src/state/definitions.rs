@@ -20,9 +20,9 @@ use baton_model::{
     parse::parse_group,
     passwords::LiteralPasswords,
     runbook::Runbook,
-    view::ExpansionStamp,
 };
 use baton_planner::{DependencyPrimaries, GroupPlanningState};
+use baton_status::view::ExpansionStamp;
 use serde_json::{Map, Value, json};
 
 pub(crate) mod parsed;

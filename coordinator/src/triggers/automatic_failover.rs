@@ -29,9 +29,9 @@ use baton_model::{
     plan::ExecutionPlan,
     replication::ReplicationRole,
     time::{Moment, TimeSpan},
-    view::FailoverDecisionView,
 };
 use baton_platform::{clock::Clock, supervisor::spawn_child};
+use baton_status::view::FailoverDecisionView;
 use tokio::time::Instant;
 
 use crate::{

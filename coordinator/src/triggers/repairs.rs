@@ -2,12 +2,14 @@
 //!
 //! The engine enforces priorities and rate limits when it applies the start, so they survive a change of leader.
 
+mod attempt;
 pub mod auto_start;
 mod catch_up;
 mod cause;
 mod conditions;
 mod stuck_runs;
 mod needed;
+mod write_outage;
 
 pub use needed::NeededRepairs;
 
@@ -18,25 +20,13 @@ use std::{
     time::Duration,
 };
 
-use baton_engine::{
-    command::LogCommand,
-    progress,
-    state::{self, RepairHistory, RepairTarget},
-};
+use baton_engine::state::{self, RepairHistory, RepairTarget};
 use baton_log::RaftLog;
 use baton_model::{
     expression::Expression,
-    group::{
-        AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group, REPAIR_MEMBER_INPUT, RepairDefinition,
-    },
+    group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group, RepairDefinition},
     ids::{GroupName, HostName, RunId},
-    outcome::Fault,
-    plan::ExecutionPlan,
-    replication::ReplicationRole,
-    runbook::CATCH_UP,
-    view::FailoverDecisionView,
 };
-use baton_planner::PlanRequest;
 use baton_platform::supervisor::spawn_child;
 use tokio::{
     sync::oneshot::{self, error::TryRecvError},
@@ -45,13 +35,11 @@ use tokio::{
 
 use self::conditions::GroupObservations;
 use crate::{
-    admission::{RunAdmissionChecker, RunTrigger},
     agents::{sessions::AgentSessionRegistry, silence},
-    blocking,
     leader_task::{LeaderTask, LeaderTaskActivation},
     monitoring::sampler::HostStatusSampler,
     peers::reachability::{ReachabilityPoller, ReachabilitySnapshot},
-    proposer::{ProposalError, RaftProposer},
+    proposer::RaftProposer,
     state::{definitions, replica::StateReplica},
 };
 
@@ -263,38 +251,6 @@ impl RepairMonitor {
         }));
     }
 
-    fn find_hook_in_outage(&self, name: &GroupName, group: &state::Group) -> Option<RunId> {
-        let run = self.log.with(|replica| {
-            let run = replica.state.open_run(name)?;
-            progress::can_end_in_hook(&replica.state, run).then(|| run.id.clone())
-        })?;
-        let is_silent = self.sampler.replication(name).get(&group.primary).is_some_and(|own| own.problem.is_some());
-        (is_silent || self.has_write_outage(name, group)).then_some(run)
-    }
-
-    /// While a run works on a drained member, blocked commits need a repair only if another standby has failed. Below
-    /// `synchronous.min`, no repair unblocks them, but the run does when it puts its member back into service.
-    fn can_end_write_outage(&self, name: &GroupName, group: &state::Group) -> bool {
-        let members = self.sampler.replication(name);
-        let is_primary_up = members.get(&group.primary).is_some_and(|own| own.status.role == ReplicationRole::Primary);
-        let in_service =
-            members.iter().filter(|(member, _)| **member != group.primary && !group.standings.contains_key(*member));
-        let (healthy, failed): (Vec<_>, Vec<_>) = in_service.partition(|(_, own)| own.problem.is_none());
-        let min = group.definition.replication.as_ref().map_or(0, |rule| usize::from(rule.synchronous.min));
-
-        let needs_run = is_primary_up
-            && (failed.is_empty() || healthy.len() < min)
-            && self.log.with(|replica| replica.state.awaits_drained_member(name));
-        self.has_write_outage(name, group) && !needs_run
-    }
-
-    fn has_write_outage(&self, name: &GroupName, group: &state::Group) -> bool {
-        self.sampler.replication(name).get(&group.primary).is_some_and(|primary| {
-            primary.blocked_commits.is_some()
-                || matches!(primary.status.role, ReplicationRole::Down | ReplicationRole::Standby)
-        })
-    }
-
     fn observe<'a>(
         &'a self,
         group: &'a state::Group,
@@ -334,91 +290,5 @@ impl RepairMonitor {
             holding.extend(names.map(|name| RepairTarget { name: name.clone(), member: member.clone() }));
         }
         holding
-    }
-
-    /// Starts the repair. The error describes why it was not started, for the group's list of decisions.
-    async fn start(
-        &self,
-        group: &state::Group,
-        definition: &Group,
-        repair: &RepairTarget,
-        rule: &RepairDefinition,
-        cause: &str,
-    ) -> Result<(), String> {
-        let RepairTarget { name, member } = repair;
-        let blocked = |fault: Fault| format!("{}: {fault}", FailoverDecisionView::refusal_prefix(name, member));
-
-        let reason = format!("repair {name} of {member}: {cause}");
-        let plan = blocking::run_now(|| self.plan(group, definition, rule, repair, &reason)).map_err(blocked)?;
-        // The engine has no rules for the repairs of a group that only observes.
-        if group.repair_rule(name).is_none() {
-            return Err(format!("would have started {reason}"));
-        }
-        let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
-        if let Some(fault) = admission.check_start(&plan, RunTrigger::Automatic).await.first_blocker() {
-            return Err(blocked(fault));
-        }
-        // A run that has started since the evaluation, such as an operator's stop, may have changed what is needed.
-        if self
-            .log
-            .with(|replica| replica.state.groups.get(&definition.name).is_none_or(|now| now.last_run != group.last_run))
-        {
-            return Ok(());
-        }
-
-        let command = LogCommand::StartRepair { digest: plan.digest(), plan: Box::new(plan), repair: repair.clone() };
-        match self.proposer.propose(self.proposer.local_actor(), &reason, None, command).await {
-            Ok(_) => tracing::info!(group = %definition.name, "started {reason}"),
-            // The group has changed since the evaluation. The next evaluation sees that.
-            Err(ProposalError::Refused(fault)) => tracing::info!(group = %definition.name, "{}", blocked(fault)),
-            Err(error) => tracing::debug!(%error, "failed to start a repair; will retry"),
-        }
-        Ok(())
-    }
-
-    fn plan(
-        &self,
-        group: &state::Group,
-        definition: &Group,
-        rule: &RepairDefinition,
-        repair: &RepairTarget,
-        reason: &str,
-    ) -> Result<ExecutionPlan, Fault> {
-        let name = rule.runbook.as_ref().unwrap_or(&repair.name);
-        let mut request = PlanRequest {
-            runbook: name.clone(),
-            to: None,
-            inputs: rule.inputs.clone(),
-            reason: reason.to_owned(),
-            overrides: BTreeMap::new(),
-            accepted_data_loss: false,
-            now: self.proposer.now(),
-        };
-        let state = self.log.with(|replica| replica.group_with_dependencies(&definition.name));
-        let situation = definitions::planning_state(&state, group);
-        if name.as_str() == CATCH_UP && !group.definition.runbooks.contains_key(name) {
-            let none = BTreeMap::new();
-            let skipped = if request.inputs.is_empty() { &none } else { &group.skipped };
-            return baton_planner::catch_up::plan(
-                definition,
-                group.retriable_steps().as_ref(),
-                skipped,
-                &situation,
-                &request,
-            );
-        }
-        let runbook = definitions::runbook_of(group, definition.name.as_str(), name)?;
-        if runbook.inputs.contains_key(REPAIR_MEMBER_INPUT) {
-            request.inputs.insert(REPAIR_MEMBER_INPUT.to_owned(), repair.member.to_string());
-        }
-        baton_planner::plan(definition, &runbook, &situation, &request)
-    }
-
-    async fn record_decision(&self, group: &GroupName, decision: String) {
-        tracing::warn!(%group, "{decision}");
-        let command = LogCommand::RecordJudgement { group: group.clone(), what: decision };
-        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
-            tracing::debug!(%error, "failed to record the repair decision");
-        }
     }
 }

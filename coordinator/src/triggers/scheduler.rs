@@ -20,7 +20,6 @@ use baton_engine::{
 };
 use baton_log::RaftLog;
 use baton_model::{
-    alert::{Alert, AlertSeverity},
     author::ChangeActor,
     group::{DrillSchedule, Group},
     ids::GroupName,
@@ -29,6 +28,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
 };
 use baton_planner::PlanRequest;
+use baton_status::alert::{Alert, AlertSeverity};
 use futures::{StreamExt as _, stream};
 
 use crate::{

@@ -2,10 +2,8 @@
 
 use baton_engine::level::FeatureLevel;
 use baton_log::{PeerQuarantineReason, RaftLog, node_id::member_number};
-use baton_model::{
-    time::Moment,
-    view::{ClusterView, CoordinatorView, FeatureLevelUpgradeBlocker, JoiningCoordinatorView},
-};
+use baton_model::time::Moment;
+use baton_status::view::{ClusterView, CoordinatorView, FeatureLevelUpgradeBlocker, JoiningCoordinatorView};
 
 use crate::{
     cluster::quarantine::to_view,

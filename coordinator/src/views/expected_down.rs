@@ -11,9 +11,9 @@ use baton_model::{
     assignment::{AssignedComponent, ComponentHealth, HostRole},
     group::{ComponentProbe, Group},
     plan::RunbookKind,
-    view::{ComponentView, ExpectedDowntimeReason},
 };
 use baton_planner::assign::{assignments, components_without_alert};
+use baton_status::view::{ComponentView, ExpectedDowntimeReason};
 use serde_json::Value;
 
 use crate::state::definitions;

@@ -8,8 +8,8 @@ use baton_model::{
     group::Group,
     ids::{GroupName, RunId, RunbookName},
     runbook::Runbook,
-    view::{FailoverTestsView, LastDrillView, RehearsalView},
 };
+use baton_status::view::{FailoverTestsView, LastDrillView, RehearsalView};
 use serde::Deserialize;
 
 pub fn view(

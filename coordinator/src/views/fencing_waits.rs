@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use baton_engine::{
-    assign, due,
+    due, lease,
     state::{self, ReplicatedState, Run, RunPhase, run::StepStatus},
 };
 use baton_model::{
@@ -15,8 +15,8 @@ use baton_model::{
     group::Group,
     ids::{ComponentName, GroupName, HostName, StepId},
     time::{Moment, TimeSpan},
-    view::{AvailableRunCommandView, HostAwaitingFencingView, RunView, StepWaitConditionView},
 };
+use baton_status::view::{AvailableRunCommandView, HostAwaitingFencingView, RunView, StepWaitConditionView};
 
 use super::run_commands;
 use crate::{
@@ -64,7 +64,7 @@ pub fn pending_transfer(state: &ReplicatedState, run: &Run) -> Option<PendingRol
     // If the lease setting was removed from the group file, wait only for the leases already granted to expire.
     let has_lease = group.definition.lease.is_some();
     let holders =
-        assign::hosts_to_fence(group).filter(|host| !ended.contains_key(*host)).map(|host| HostAwaitingFencing {
+        lease::hosts_to_fence(group).filter(|host| !ended.contains_key(*host)).map(|host| HostAwaitingFencing {
             host: host.clone(),
             exclusive: definition
                 .as_ref()

@@ -2,10 +2,8 @@
 
 use baton_encoding::join_truncated;
 use baton_engine::state::{Gate, GateCondition, Run};
-use baton_model::{
-    ids::StepId,
-    view::{GateKind, GateView},
-};
+use baton_model::ids::StepId;
+use baton_status::view::{GateKind, GateView};
 
 const NAMED_GROUPS_MAX: usize = 4;
 

@@ -15,10 +15,10 @@ use baton_model::{
     replication::StandbyProblem,
     runbook::{HostSelector, Runbook},
     time::{Moment, TimeSpan},
-    view::{
-        AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberStanding, MemberView,
-        OwedStepsView, RunbookView, SkippedHostView,
-    },
+};
+use baton_status::view::{
+    AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberStanding, MemberView,
+    OwedStepsView, RunbookView, SkippedHostView,
 };
 
 use crate::{
@@ -381,11 +381,9 @@ pub fn hosts(
 
 #[cfg(test)]
 mod tests {
-    use baton_model::{
-        alert::{AlertSeverity, group_alerts},
-        view::HostResources,
-    };
+    use baton_model::host_resources::HostResources;
     use baton_proto::v1::Hello;
+    use baton_status::alert::{AlertSeverity, group_alerts};
 
     use super::*;
     use crate::{

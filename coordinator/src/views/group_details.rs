@@ -2,12 +2,8 @@
 
 use baton_encoding::join_truncated;
 use baton_engine::state;
-use baton_model::{
-    group::Group,
-    passwords,
-    runbook::RunbookInput,
-    view::{ClientEndpointKind, ClientEndpointView, GroupView},
-};
+use baton_model::{group::Group, passwords, runbook::RunbookInput};
+use baton_status::view::{ClientEndpointKind, ClientEndpointView, GroupView};
 use serde_json::Value;
 
 use crate::state::definitions;

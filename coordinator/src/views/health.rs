@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_engine::{
-    assign,
+    lease,
     state::{self, ReplicatedState},
 };
 use baton_model::{
@@ -11,10 +11,10 @@ use baton_model::{
     group::{AutomaticFailoverSetting, FailoverCondition, FailoverPolicyMode, Group},
     ids::{ComponentName, GroupName, HostName, MemberName},
     time::TimeSpan,
-    view::{
-        AgentInterventionView, AutoFailoverMode, AutoFailoverView, ComponentView, FailoverDecisionView,
-        FailoverDisarmedView, LeaseView,
-    },
+};
+use baton_status::view::{
+    AgentInterventionView, AutoFailoverMode, AutoFailoverView, ComponentView, FailoverDecisionView,
+    FailoverDisarmedView, LeaseView,
 };
 
 use crate::{
@@ -180,7 +180,7 @@ pub fn fencing_warnings(name: &GroupName, group: &state::Group, sessions: &Agent
              for an operator: {reason}"
         ))
     };
-    assign::lease_holders(group).filter_map(text).collect()
+    lease::lease_holders(group).filter_map(text).collect()
 }
 
 pub fn lease(name: &GroupName, group: &state::Group, sessions: &AgentSessionRegistry) -> Option<LeaseView> {
@@ -191,7 +191,7 @@ pub fn lease(name: &GroupName, group: &state::Group, sessions: &AgentSessionRegi
             lease_report.lease_left.as_millis().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
         (left > 0 && lease_report.epoch == group.epoch).then_some(TimeSpan(left))
     };
-    let holders = assign::lease_holders(group).map(|host| (host.clone(), left(host))).collect();
+    let holders = lease::lease_holders(group).map(|host| (host.clone(), left(host))).collect();
     Some(LeaseView { lasts: rule.lease.lasts, stop_within: rule.lease.stop_within, holders })
 }
 
@@ -269,8 +269,9 @@ pub fn alerts(group: &state::Group) -> Vec<AgentInterventionView> {
 #[cfg(test)]
 mod tests {
     use baton_engine::{command::LogCommand, state::AutomaticFailoverLockout};
-    use baton_model::{alert, assignment::LeaseReport, ids::Epoch, time::Moment};
+    use baton_model::{assignment::LeaseReport, ids::Epoch, time::Moment};
     use baton_proto::v1::Hello;
+    use baton_status::alert;
 
     use super::*;
     use crate::{

@@ -8,10 +8,10 @@ use baton_model::{
     ids::ChannelName,
     notifications::{NotificationChannel, NotificationConfig},
     time::Moment,
-    view::{
-        ExternalMonitorHeartbeatView, FailingNotificationChannelView, LastNotificationDeliveryView,
-        NotificationChannelView, NotificationsView,
-    },
+};
+use baton_status::view::{
+    ExternalMonitorHeartbeatView, FailingNotificationChannelView, LastNotificationDeliveryView,
+    NotificationChannelView, NotificationsView,
 };
 
 /// Builds the view of the notification channels from the parsed notifications file, the failing channels, and the state

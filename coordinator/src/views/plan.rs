@@ -5,9 +5,9 @@ use baton_model::{
     outcome::{DryRunObservation, Fault},
     plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
     time::Moment,
-    view::TaskDryRunResult,
 };
 use baton_planner::window_overlap::check_window_overlap;
+use baton_status::view::TaskDryRunResult;
 
 /// Lists the reasons why the run would not start, and the prechecks that currently fail.
 pub fn start_problems(plan: &ExecutionPlan, observed: &[TaskDryRunResult], blockers: &[Fault]) -> Vec<String> {

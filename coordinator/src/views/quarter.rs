@@ -7,8 +7,10 @@ use baton_model::{
     ids::{GroupName, RunId},
     outage::Outage,
     plan::RunbookKind,
-    quarter::CalendarQuarter,
     time::{Moment, TimeSpan},
+};
+use baton_status::{
+    quarter::CalendarQuarter,
     view::{GroupQuarterlyStats, LongestOutage},
 };
 

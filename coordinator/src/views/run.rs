@@ -11,11 +11,13 @@ use baton_engine::{
 };
 use baton_model::{
     author::ChangeActor,
-    history::{self, HistoryLineKind},
     ids::{HostName, RunId, StepId},
     outcome::TaskOutcome,
     plan::{PlanStep, PlannedCommandStdin, RunbookKind, StepOperation},
     time::{Moment, TimeSpan},
+};
+use baton_status::{
+    history::{self, HistoryLineKind},
     view::{
         CatchUpProgress, ChangeHistoryEntry, RunPhaseView, RunSummary, RunTriggerKind, RunView, StepDisplayState,
         StepView, TaskDisplayState, TaskView,

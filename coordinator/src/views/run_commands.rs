@@ -11,8 +11,8 @@ use baton_model::{
     group::DEPENDENCIES,
     ids::{HostName, StepId},
     plan::StepOperation,
-    view::AvailableRunCommandView,
 };
+use baton_status::view::AvailableRunCommandView;
 
 use crate::admission::consent;
 

@@ -1,7 +1,8 @@
 //! The view of a scheduled run.
 
 use baton_engine::state::ScheduledRun;
-use baton_model::{ids::GroupName, view::ScheduledRunView};
+use baton_model::ids::GroupName;
+use baton_status::view::ScheduledRunView;
 
 pub fn view(group: &GroupName, booking: &ScheduledRun) -> ScheduledRunView {
     let ScheduledRun { at, by, runbook, to, missed, .. } = booking;

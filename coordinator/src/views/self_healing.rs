@@ -8,8 +8,8 @@ use baton_model::{
     ids::{HostName, MemberName, RunbookName},
     runbook::{Runbook, StepOperationDefinition},
     time::Moment,
-    view::{GroupReplicationView, GroupView, RepairAttemptsView, RepairView},
 };
+use baton_status::view::{GroupReplicationView, GroupView, RepairAttemptsView, RepairView};
 
 use crate::admission::unattended_promotion::latest_replicas;
 

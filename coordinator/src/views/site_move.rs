@@ -4,11 +4,8 @@ use baton_engine::{
     progress::{GateDecision, decide_gate, pending_gate_decision},
     state::{ReplicatedState, Run, SiteMove, SiteMoveGroup},
 };
-use baton_model::{
-    ended_run::RunResult,
-    time::Moment,
-    view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView},
-};
+use baton_model::{ended_run::RunResult, time::Moment};
+use baton_status::view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView};
 
 use super::run::summary;
 use crate::authorization::VisibleGroups;

@@ -6,8 +6,8 @@ use baton_log::RaftLog;
 use baton_model::{
     replication::{MemberReplicationStatus, ReplicationStatus, StandbyProblem, StandbyPromotionReadiness},
     time::Moment,
-    view::{ClusterView, GroupView, StaleStateView},
 };
+use baton_status::view::{ClusterView, GroupView, StaleStateView};
 
 use crate::{peers::reachability::ReachabilitySnapshot, state::replica::StateReplica};
 

@@ -3,10 +3,8 @@
 use std::ops::Range;
 
 use baton_engine::state::{Run, StepState};
-use baton_model::{
-    plan::StepOperation,
-    view::{AutomaticFailoverView, RoleTransferView},
-};
+use baton_model::plan::StepOperation;
+use baton_status::view::{AutomaticFailoverView, RoleTransferView};
 
 pub fn view(run: &Run) -> Option<RoleTransferView> {
     let (plan, transfer) = (&run.plan, run.plan.transfer_stage()?);

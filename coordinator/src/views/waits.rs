@@ -8,11 +8,8 @@ use baton_engine::{
     level::FeatureLevel,
     state::{Run, StepState, TaskState, TaskStatus, run::StepStatus},
 };
-use baton_model::{
-    plan::PlanStep,
-    time::Moment,
-    view::{AvailableRunCommandView, StepWaitConditionView},
-};
+use baton_model::{plan::PlanStep, time::Moment};
+use baton_status::view::{AvailableRunCommandView, StepWaitConditionView};
 
 use super::{group::disconnected_since, run_commands};
 use crate::agents::sessions::AgentSessionRegistry;

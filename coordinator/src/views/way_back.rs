@@ -10,9 +10,9 @@ use baton_model::{
     replication::StandbyProblem::{Broken, Down, MissingObjects, Paused, Stale, Writable},
     runbook::{Runbook, StepOperationDefinition},
     time::Moment,
-    view::GroupView,
 };
 use baton_planner::PlanRequest;
+use baton_status::view::GroupView;
 
 use crate::{
     admission::{RunAdmissionChecker, RunTrigger, automatic_plan},

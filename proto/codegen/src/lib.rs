@@ -24,8 +24,5 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     fs::write(into.join("descriptors.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure().bytes(".").emit_rerun_if_changed(false).out_dir(into).compile_fds(descriptors)?;
 
-    // Services compile faster with our attribute than with the one that tonic names.
-    let code = into.join(FILES[0]);
-    fs::write(&code, fs::read_to_string(&code)?.replace("#[async_trait]", "#[baton_macros::async_trait]"))?;
     Ok(())
 }

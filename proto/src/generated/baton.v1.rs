@@ -620,7 +620,7 @@ pub mod agent_sessions_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AgentSessionsServer.
-    #[baton_macros::async_trait]
+    #[async_trait]
     pub trait AgentSessions: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<
@@ -1016,7 +1016,7 @@ pub mod certificates_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CertificatesServer.
-    #[baton_macros::async_trait]
+    #[async_trait]
     pub trait Certificates: std::marker::Send + std::marker::Sync + 'static {
         /// Called by the requester to submit a request or fetch its result. Polled until there is a result.
         async fn ask(
@@ -1527,7 +1527,7 @@ pub mod raft_peer_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftPeerServer.
-    #[baton_macros::async_trait]
+    #[async_trait]
     pub trait RaftPeer: std::marker::Send + std::marker::Sync + 'static {
         /// Replicates log entries, or acts as a heartbeat if there are none.
         async fn append(
@@ -2535,7 +2535,7 @@ pub mod operator_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with OperatorServer.
-    #[baton_macros::async_trait]
+    #[async_trait]
     pub trait Operator: std::marker::Send + std::marker::Sync + 'static {
         /// Define or change groups and runbooks. Leader only.
         async fn apply(
@@ -3656,7 +3656,7 @@ pub mod coordinators_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CoordinatorsServer.
-    #[baton_macros::async_trait]
+    #[async_trait]
     pub trait Coordinators: std::marker::Send + std::marker::Sync + 'static {
         /// Lists the hosts currently connected to this coordinator. A host is only declared unreachable by a majority.
         async fn reached(

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use encoding_rs::{Encoding, UTF_16BE, UTF_16LE, WINDOWS_1252};
+
 /// The advice shown to the user with a [`TextDecodingError`].
 pub const REMEDY: &str = "save the file as UTF-8";
 
@@ -22,8 +24,8 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, TextDecodingError> {
     let error_at_start = |message: &str| TextDecodingError { line: 1, column: 1, message: message.to_owned() };
     match bytes.as_slice() {
         [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(error_at_start("the file is saved as UTF-32")),
-        [0xFF, 0xFE, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
+        [0xFF, 0xFE, rest @ ..] => decode_utf16(rest, UTF_16LE),
+        [0xFE, 0xFF, rest @ ..] => decode_utf16(rest, UTF_16BE),
         // In UTF-16, every other byte of ASCII text is 0.
         [0, 1..=255, ..] | [1..=255, 0, ..] => {
             Err(error_at_start("the file is saved as UTF-16 without a byte order mark"))
@@ -33,13 +35,12 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, TextDecodingError> {
     }
 }
 
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextDecodingError> {
-    let (units, rest) = bytes.as_chunks::<2>();
-    let text: String = char::decode_utf16(units.iter().map(|pair| unit(*pair))).map_while(Result::ok).collect();
-    if rest.is_empty() && text.encode_utf16().count() == units.len() {
-        return Ok(text);
+fn decode_utf16(bytes: &[u8], encoding: &'static Encoding) -> Result<String, TextDecodingError> {
+    let (text, is_malformed) = encoding.decode_without_bom_handling(bytes);
+    if !is_malformed {
+        return Ok(text.into_owned());
     }
-    let (line, column) = end_position(&text);
+    let (line, column) = end_position(text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default());
     Err(TextDecodingError {
         line,
         column,
@@ -57,11 +58,7 @@ fn invalid_utf8_error(bytes: &[u8], valid: usize) -> TextDecodingError {
 
 /// Decodes a non-ASCII byte as Windows-1252, the most common legacy encoding in editors.
 fn windows_1252(byte: u8) -> Option<char> {
-    const FROM_80: &str = "€?‚ƒ„…†‡ˆ‰Š‹Œ?Ž??‘’“”•–—˜™š›œ?žŸ";
-    match byte {
-        0x80..=0x9F => FROM_80.chars().nth(usize::from(byte - 0x80)).filter(|character| *character != '?'),
-        _ => Some(char::from(byte)),
-    }
+    WINDOWS_1252.decode_without_bom_handling(&[byte]).0.chars().next().filter(|character| !character.is_control())
 }
 
 /// Returns the line and column just past the end of `text`.

@@ -18,11 +18,9 @@ pub mod discovery;
 pub mod ended_run;
 pub mod expression;
 pub mod fence;
-pub mod forecast;
 pub mod group;
-pub mod history;
+pub mod host_resources;
 pub mod ids;
-pub mod config_drift;
 mod open_enum;
 pub mod order;
 pub mod outage;
@@ -31,7 +29,6 @@ pub mod parse;
 pub mod passwords;
 pub mod plan;
 pub mod policy;
-pub mod quarter;
 pub mod readiness;
 pub mod rehearsal;
 pub mod replication;
@@ -41,10 +38,6 @@ pub mod size;
 pub mod text;
 pub mod time;
 pub mod yaml;
-
-pub mod verdict;
-pub mod view;
-pub mod alert;
 pub mod notifications;
 
 /// For `#[serde(default = …)]`.

@@ -1,6 +1,6 @@
 //! `notices.yaml`: the channels through which coordinators send notifications about alerts.
 //!
-//! The alerts and their severities are determined only in [`crate::alert`].
+//! The alerts and their severities are determined only in `baton_status::alert`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,6 @@ use serde_json::Value;
 
 use crate::{
     action::http::HttpHeaders,
-    alert::AlertSeverity,
     expression::StringTemplate,
     group::MaintenanceWindow,
     ids::{ChannelName, GroupName, WatchName},
@@ -149,6 +148,16 @@ fn reads_chat_text(body: &Value) -> bool {
         Value::Object(fields) => fields.values().any(reads_chat_text),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
+}
+
+/// The severity of an alert. The variants are ordered from most to least severe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AlertSeverity {
+    /// Needs immediate action.
+    Critical,
+    /// Needs attention today.
+    Warning,
 }
 
 fn default_severity() -> NotificationSeverity {

@@ -1,6 +1,7 @@
 //! Declares enums that travel as strings between programs of different versions.
 
 /// Declares an enum with the given names in JSON, and an `Other` variant that keeps any other name as it is.
+#[macro_export]
 macro_rules! open_enum {
     ($(#[$meta:meta])* pub enum $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $text:literal,)* }) => {
         $(#[$meta])*
@@ -48,5 +49,3 @@ macro_rules! open_enum {
         }
     };
 }
-
-pub(crate) use open_enum;

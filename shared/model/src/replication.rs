@@ -2,19 +2,16 @@
 //! ready for promotion.
 //!
 //! A [`crate::database::Database`] converts the result of a periodic status query (a sample) into a
-//! [`ReplicationStatus`]. [`assess`] compares the standbys with the primary. Its assessment is used by the status
+//! [`ReplicationStatus`]. The coordinator compares the standbys with the primary. Its assessment is used by the status
 //! output, alerts, metrics, the data-loss estimate, and the checks before a run.
 
-mod assessment;
+mod member_status;
 mod progress;
 mod replica;
 pub mod slots;
 mod status;
 
-pub use assessment::{
-    GroupReplicationSamples, HostReplicationSample, MemberReplicationStatus, StandbyProblem, StandbyPromotionReadiness,
-    assess,
-};
+pub use member_status::{MemberReplicationStatus, StandbyProblem, StandbyPromotionReadiness};
 pub use progress::ReplicationProgress;
 pub use replica::{
     CommitQuorum, DISCARD_PERMIT_KEY, PLACEHOLDER_STANDBY, REPLICA_KEY, ReplicaState, ReplicationPosition,

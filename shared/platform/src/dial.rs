@@ -2,12 +2,13 @@
 //!
 //! A simulated network can replace TCP. The `tls` module adds encryption and identity on top of either.
 
-use std::io;
-use std::time::Duration;
+use std::{io, time::Duration};
 
-use baton_macros::async_trait;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::timeout;
+use async_trait::async_trait;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::timeout,
+};
 
 use crate::address::HostPort;
 

@@ -3,10 +3,9 @@
 //! A simulated network can replace TCP. TLS handshakes happen later, in `tls`, so that a slow client does not block
 //! others.
 
-use std::io;
-use std::net::SocketAddr;
+use std::{io, net::SocketAddr};
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::dial::BoxedByteStream;

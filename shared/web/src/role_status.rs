@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use serde::Serialize;
 
 /// How long a host may still be reported as primary after a quorum of coordinators last confirmed its role. The period

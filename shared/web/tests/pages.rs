@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
 use baton_test_kit::poll::wait_for;
 use baton_web::{HostRoleProvider, HostRoleStatus, HttpConfig, HttpServerLimits, serve_with_limits};

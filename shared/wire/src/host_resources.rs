@@ -1,6 +1,6 @@
 //! Encodes and decodes the host's memory and load in a heartbeat.
 
-use baton_model::view::HostResources;
+use baton_model::host_resources::HostResources;
 use baton_proto::v1::Heartbeat;
 
 /// Adds memory and load to a heartbeat, if they are known.

@@ -10,9 +10,9 @@
 use baton_agent_engine::host_state::HostState;
 use baton_engine::{
     apply::{LogPosition, apply},
-    assign,
     command::{LogCommand, Proposal, ProposalResult},
     failure_detection::stopped_by_agent,
+    lease,
     level::FeatureLevel,
     state::RepairTarget,
 };
@@ -116,7 +116,7 @@ impl AutoStartModel {
     fn is_repair_due(&self, state: &AutoStartModelState) -> bool {
         let is_current = |epoch| epoch == self.epoch(state) || self.bug == Some(InjectedAutoStartBug::EpochIgnored);
         state.reported.is_some_and(is_current)
-            && assign::hosts_to_fence(self.records[state.moves].group()).any(|host| *host == host_name(0))
+            && lease::hosts_to_fence(self.records[state.moves].group()).any(|host| *host == host_name(0))
     }
 
     /// Whether the engine starts a repair that was planned after `planned` moves.

@@ -10,12 +10,12 @@ use baton_agent::{
         supervisor,
         watchdog::{Watchdog, WatchdogMode, WatchdogOptions},
     },
-    host::{HostServiceEnvironment, HostSimulator},
     policy::Policy,
     runner::ActionRunner,
     secrets::{Secret, SecretProvider},
     session::{self, revoked_coordinators::RevokedCoordinators},
     state::{journal::Journal, shared_state::SharedHostState},
+    system::{HostServiceEnvironment, HostSimulator},
 };
 use baton_model::{ids::HostName, outcome::Fault};
 use baton_platform::{
@@ -37,7 +37,7 @@ const POLICY: &str = "services = ['*']\nprograms = ['/sim/*', '/usr/bin/apt-get'
 /// The real store reads files on another thread.
 struct AnySecret;
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl SecretProvider for AnySecret {
     async fn secret(&self, _: &str) -> Result<Secret, Fault> {
         Ok(Secret::new("simulated".to_owned()))

@@ -13,7 +13,7 @@ use std::{
     task::{Poll, Waker},
 };
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_platform::{
     address::HostPort,
     dial::{BoxedByteStream, Dialer},

@@ -9,12 +9,10 @@ use std::{
 };
 
 use baton_cli::{client::CoordinatorClient, failure::CliError};
-use baton_model::{
-    ids::RunId,
-    view::{ApplyResultView, GroupView, PlanView, RunView, StepDisplayState, SystemStatusView},
-};
+use baton_model::ids::RunId;
 use baton_platform::tls::MtlsConnector;
 use baton_proto::v1::{ActRequest, ApplyRequest, ClusterRequest, PlanRequest, SourceFile, StartRequest};
+use baton_status::view::{ApplyResultView, GroupView, PlanView, RunView, StepDisplayState, SystemStatusView};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::mpsc;

@@ -9,14 +9,14 @@
 
 use std::{sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use baton_agent::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     fencing::watchdog::SimulatedWatchdog,
-    host::HostSimulator,
     probe::ProbeResult,
     runner::ActionFactory,
+    system::HostSimulator,
 };
-use baton_macros::async_trait;
 use baton_model::{
     action::Action,
     group::ComponentProbe,
@@ -296,7 +296,7 @@ mod tests {
         ];
         for (name, params) in all {
             let action = Action::parse(name, &params).unwrap_or_else(|error| panic!("{name}: {error}"));
-            let real = baton_agent::action::bind(&action).unwrap_or_else(|fault| panic!("{name}: {fault}"));
+            let real = baton_agent::bind(&action).unwrap_or_else(|fault| panic!("{name}: {fault}"));
             let simulated_action = simulated(&action).unwrap_or_else(|fault| panic!("{name}: {fault}"));
             assert_eq!(repeat_rules(simulated_action.as_ref()), repeat_rules(real.as_ref()), "{name} {params}");
         }

@@ -3,14 +3,14 @@
 //! The exit code alone is ambiguous: a database client usually exits with the same code for a refused login, a TLS
 //! failure and a server that is down. A refused login never counts as "not running".
 
+use baton_agent_host::{
+    action::{ActionContext, exec::expectation::ProgramOutputExpectation},
+    probe_result::ProbeResult,
+    system::program::{OutputCaptureMode, ProgramError, ProgramOutput, ProgramSpec, db_client_errors, line},
+};
 use baton_model::{action::exec::CommandSpec, group::CommandProbe, outcome::Fault};
 
-use super::ProbeResult;
 use super::server_name::ServerName;
-use crate::{
-    action::{ActionContext, exec::expectation::ProgramOutputExpectation},
-    host::program::{OutputCaptureMode, ProgramError, ProgramOutput, ProgramSpec, db_client_errors, line},
-};
 
 pub(super) struct CommandProbeRunner {
     command: CommandSpec,
@@ -99,7 +99,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::action::test_support::ActionTestFixture;
+    use baton_agent_host::action::test_support::ActionTestFixture;
 
     #[tokio::test]
     async fn command_probe_with_refused_login_returns_unknown() {

@@ -1,10 +1,10 @@
 //! Probes a component that consists of several services or endpoints.
 
+use baton_agent_host::{action::ActionContext, probe_result::ProbeResult};
 use baton_model::{group::ListedProbe, outcome::Fault};
 use futures::future::{BoxFuture, join_all};
 
-use super::{HealthProbe, ProbeResult};
-use crate::action::ActionContext;
+use super::HealthProbe;
 
 pub(super) struct ProbeList {
     names: Vec<String>,

@@ -1,10 +1,11 @@
 //! Probes a component through a TCP port or an HTTP endpoint. `action/wait/probe.rs` performs the check; this file
 //! interprets the result for a component.
 
+use baton_agent_host::{
+    action::{ActionContext, wait::probe},
+    probe_result::ProbeResult,
+};
 use baton_model::action::wait;
-
-use super::ProbeResult;
-use crate::action::{ActionContext, wait::probe};
 
 pub(super) struct NetworkProbe(pub(super) wait::ReadinessProbe);
 

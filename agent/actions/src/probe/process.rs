@@ -1,15 +1,14 @@
 //! Probes whether a process is alive, and detects its death immediately. Each process is tracked by a handle rather
 //! than by pid alone, so a reused pid is not mistaken for it. No signals are sent.
 
+use baton_agent_host::{
+    action::process::{bad_selector, describe_selector},
+    probe_result::ProbeResult,
+    system::processes::{self, ProcessExitWaiter, ProcessHandle, ProcessInfo, ProcessMatcher},
+};
 use baton_encoding::join_truncated;
 use baton_model::{action::process::ProcessSelector, outcome::Fault};
 use futures::{FutureExt as _, StreamExt, stream::FuturesUnordered};
-
-use super::ProbeResult;
-use crate::{
-    action::process::{bad_selector, describe_selector},
-    host::processes::{self, ProcessExitWaiter, ProcessHandle, ProcessInfo, ProcessMatcher},
-};
 
 /// Maximum number of matching processes to track, because each takes a file descriptor. If more match, the oldest are
 /// tracked, and [`ProcessProbe::changed`] returns once those have exited. Periodic checks are not affected.

@@ -3,14 +3,15 @@
 //! An unreachable server is reported as unhealthy. An expectation that cannot be evaluated is reported as unknown. Each
 //! check opens a new connection, so that it detects a server that no longer accepts connections.
 
+use baton_agent_host::{
+    action::{ActionContext, HostAction},
+    probe_result::ProbeResult,
+};
 use baton_model::{
     action::sql::SqlQueryParams,
     outcome::{DryRunObservation, Fault},
 };
 use btn::ErrorCodeClass;
-
-use super::ProbeResult;
-use crate::action::{ActionContext, HostAction};
 
 pub(super) async fn check(query: &SqlQueryParams, context: &ActionContext) -> ProbeResult {
     match query.observe(context).await {

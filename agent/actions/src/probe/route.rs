@@ -1,8 +1,7 @@
 //! Probes a route to the primary by observing the action that sets it.
 
+use baton_agent_host::probe_result::ProbeResult;
 use baton_model::outcome::{DryRunObservation, Fault};
-
-use super::ProbeResult;
 
 /// Also records whether the action would put a failure right.
 pub(super) fn judge(observed: Result<DryRunObservation, Fault>, is_repairable: &mut bool) -> ProbeResult {

@@ -2,13 +2,12 @@
 //! connection to systemd stays open between checks and is reopened if it breaks. An unreachable manager or an unknown
 //! unit never counts as a stopped service.
 
-use baton_model::{action::service::ServiceManagerSpec, group::ServiceProbe};
-
-use super::ProbeResult;
-use crate::{
+use baton_agent_host::{
     action::ActionContext,
-    host::services::{self, ManagedServiceState, ServiceManager, ServiceStateChangeStream},
+    probe_result::ProbeResult,
+    system::services::{self, ManagedServiceState, ServiceManager, ServiceStateChangeStream},
 };
+use baton_model::{action::service::ServiceManagerSpec, group::ServiceProbe};
 
 pub(super) struct ServiceStateProbe {
     name: String,

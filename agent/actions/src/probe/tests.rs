@@ -7,6 +7,11 @@ use std::{
     time::Duration,
 };
 
+use baton_agent_host::{
+    action::test_support::{ActionTestFixture, is_root},
+    policy::PolicyRequirement,
+    probe_result::ProbeResult,
+};
 use baton_model::group::ComponentProbe;
 use baton_test_kit::poll::wait_for;
 use futures::FutureExt;
@@ -14,9 +19,7 @@ use rustix::io::Errno;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use super::{HealthProbe, ProbeResult, is_out_of_files};
-use crate::action::test_support::{ActionTestFixture, is_root};
-use crate::policy::PolicyRequirement;
+use super::{HealthProbe, is_out_of_files};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -111,7 +114,7 @@ async fn process_probe_notifies_only_when_last_matching_process_exits() {
     let context = fixture.context("1", TEST_TIMEOUT);
     let text = format!("moverd[{}], moverd[{}] is running", one.pid(), other.pid());
     assert_eq!(probe.check(&context).await, ProbeResult::Healthy(text));
-    let first = crate::host::processes::read_process(one.pid() as i32).unwrap();
+    let first = baton_agent_host::system::processes::read_process(one.pid() as i32).unwrap();
     one.kill();
     wait_for(|| !first.is_alive()).await;
     assert_eq!(probe.changed().now_or_never(), None);
@@ -186,7 +189,7 @@ async fn process_that_execs_another_program_is_unhealthy_not_dead() {
     std::fs::write(fixture.path("moverd.fifo"), "go\n").unwrap();
     let pid = daemon.pid() as i32;
     wait_for(|| {
-        crate::host::processes::read_process(pid)
+        baton_agent_host::system::processes::read_process(pid)
             .is_some_and(|text| text.arguments.first().is_some_and(|name| name == "sleep"))
     })
     .await;
@@ -298,7 +301,7 @@ async fn hung_command_probe_reports_unhealthy() {
     let answer = probe.check(&fixture.context("1", Duration::from_secs(2))).await;
     assert!(matches!(&answer, ProbeResult::Unhealthy(text) if text.contains("the task timed out")), "{answer:?}");
     let child: i32 = std::fs::read_to_string(fixture.path("ask.child")).unwrap().trim().parse().unwrap();
-    wait_for(|| crate::host::processes::read_process(child).is_none()).await;
+    wait_for(|| baton_agent_host::system::processes::read_process(child).is_none()).await;
 }
 
 #[tokio::test]

@@ -2,17 +2,16 @@
 
 use std::{io, net::IpAddr, time::Duration};
 
-use baton_model::outcome::Fault;
-use tokio::time::Instant;
-
-use super::ProbeResult;
-use crate::{
+use baton_agent_host::{
     action::{
         ActionContext,
         virtual_ip::{parse_address, read_addresses},
     },
-    host::network::{self, MacAddress, run_network_call},
+    probe_result::ProbeResult,
+    system::network::{self, MacAddress, run_network_call},
 };
+use baton_model::outcome::Fault;
+use tokio::time::Instant;
 
 /// A neighbor that has missed the announcement after a move uses the old host for at most this long.
 const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(5);

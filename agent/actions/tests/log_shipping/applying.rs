@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use baton_agent_actions::action::ActionFailure;
+use baton_agent_host::action::ActionFailure;
 use baton_sqlserver::world::fault::StatementFaultKind;
 use serde_json::json;
 

@@ -5,10 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use baton_agent_actions::{
-    action::{ActionFailure, HostAction},
-    host::sqlserver::SqlServerSession,
-};
+use baton_agent_host::action::{ActionFailure, HostAction};
+use baton_agent_sqlserver::client::SqlServerSession;
 use baton_model::outcome::DryRunObservation;
 use baton_sqlserver::world::fault::StatementFaultKind;
 use serde_json::{Value, json};

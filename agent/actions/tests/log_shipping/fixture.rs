@@ -14,16 +14,17 @@ use std::{
     time::Duration,
 };
 
-use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction, ProgressNote, bind},
-    host::{
-        deadline::DeadlineAndCancellation,
-        sqlserver::{SqlServerConnectionTarget, SqlServerEncryptionMode, SqlServerRow, SqlServerSession},
-    },
+use async_trait::async_trait;
+use baton_agent_actions::bind;
+use baton_agent_host::{
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction, ProgressNote},
     policy::Policy,
     secrets::{Secret, SecretProvider},
+    system::deadline::DeadlineAndCancellation,
 };
-use baton_macros::async_trait;
+use baton_agent_sqlserver::client::{
+    SqlServerConnectionTarget, SqlServerEncryptionMode, SqlServerRow, SqlServerSession,
+};
 use baton_model::{
     action::Action,
     ids::{HostName, StepId, TaskId},
@@ -187,7 +188,7 @@ impl LogShippingFixture {
             port: PORT,
             database: database.to_owned(),
             instance_name: None,
-            authentication: baton_agent_actions::host::sqlserver::SqlServerAuthentication::SqlLogin,
+            authentication: baton_agent_sqlserver::client::SqlServerAuthentication::SqlLogin,
             user: "sa".to_owned(),
             password: Some(Secret::new("Secret-1".to_owned())),
             encryption: SqlServerEncryptionMode::Off,

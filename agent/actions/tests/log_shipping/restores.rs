@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use baton_agent_actions::action::{ActionFailure, HostAction};
+use baton_agent_host::action::{ActionFailure, HostAction};
 use baton_model::outcome::DryRunObservation;
 use baton_sqlserver::world::fault::StatementFaultKind;
 use serde_json::{Value, json};

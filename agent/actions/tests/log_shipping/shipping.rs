@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use baton_agent_actions::action::{ActionFailure, HostAction};
+use baton_agent_host::action::{ActionFailure, HostAction};
 use baton_model::{
     outcome::DryRunObservation,
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY},

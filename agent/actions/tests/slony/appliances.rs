@@ -10,8 +10,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, bind},
+use baton_agent_actions::bind;
+use baton_agent_host::{
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
     policy::Policy,
     secrets::{Secret, SecretProvider},
 };
@@ -43,7 +44,7 @@ pub struct SlonyFixture {
 
 struct EmptySecretProvider;
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl SecretProvider for EmptySecretProvider {
     async fn secret(&self, name: &str) -> Result<Secret, Fault> {
         Err(Fault::new("BTN-0000", format!("no secret {name}"), ""))
@@ -238,7 +239,7 @@ impl SlonyFixture {
         fs::read_to_string(self.home.path().join("task").join(name)).expect("an attachment")
     }
 
-    pub fn action(name: &str, mut params: Value) -> Box<dyn baton_agent_actions::action::HostAction> {
+    pub fn action(name: &str, mut params: Value) -> Box<dyn baton_agent_host::action::HostAction> {
         if name.starts_with("slony.") && params.get("databases").is_none() {
             params["databases"] = json!(DATABASES);
         }

@@ -1,6 +1,6 @@
 //! Tests of file permissions and the event log, which Wine does not store.
 
-use baton_agent_actions::host::event_log::{self, AgentEvent, AgentEventKind};
+use baton_agent_host::system::event_log::{self, AgentEvent, AgentEventKind};
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use baton_agent_actions::host::services::{
+use baton_agent_host::system::services::{
     LocalScm,
     scm::{
         Scm,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use baton_agent_postgresql::pg::open_for_writes;
 use baton_model::{
     action::{Action, ActionParams as _, ActionSpec, Capability, service::ServiceStartParams},
     assignment::{AssignedComponent, LocalStep, RoleAssignment, StopAction},
@@ -12,7 +13,7 @@ use serde_json::json;
 
 use super::refusal;
 use crate::{
-    action::{ActionFailure, ActionSuccess, pg::open_for_writes},
+    action::{ActionFailure, ActionSuccess},
     assignments::server_of,
     probe::{HealthProbe, ProbeResult},
     runner::ActionRunner,

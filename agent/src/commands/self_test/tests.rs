@@ -50,7 +50,7 @@ fn shipped_self_test_checklists_contain_only_read_only_actions() {
                 {
                     let params = site.params(params, scope).unwrap_or_else(|error| panic!("{about}: {error}"));
                     let action = site.action(name, params).unwrap_or_else(|fault| panic!("{about}: {fault}"));
-                    match action::bind(&action) {
+                    match crate::bind(&action) {
                         Ok(_) => assert!(is_read_only(&action), "{about}"),
                         // Only a PowerShell action may be rejected as invalid here, because the path of
                         // `powershell.exe` is valid only on Windows.

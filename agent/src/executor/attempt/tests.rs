@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use arc_swap::ArcSwap;
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::{
     assignment::HostRole,
     fence::{FencingToken, LeaderTerm},
@@ -19,12 +19,12 @@ use serde_json::json;
 use super::*;
 use crate::{
     executor::failpoints::NoFailpoints,
-    host::HostServiceEnvironment,
     ledger::{AcceptedLeader, JournalContents},
     policy::Policy,
     runner::ActionRunner,
     secrets::SecretStore,
     state::shared_state::SharedHostState,
+    system::HostServiceEnvironment,
     test_support::leased_journal,
 };
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, io, path::Path};
 
 use baton_platform::atomic_file::{self, AtomicWriteOptions};
 
-use crate::{host::start_condition, host_state::ComponentKey};
+use crate::{host_state::ComponentKey, system::start_condition};
 
 /// The directory for administrators' unit drop-ins. Each unit has its own subdirectory.
 pub const UNIT_DIRECTORY: &str = "/etc/systemd/system";

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use baton_agent_postgresql::pg::CommitMonitor;
 use baton_model::{
     action::Action,
     assignment::{AssignedComponent, ComponentHealth},
@@ -16,7 +17,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{ComponentSupervisorInput, health::ProbeFailureCounter, recorder::ComponentStopRecorder};
 use crate::{
-    action::{HostAction, pg::CommitMonitor},
+    action::HostAction,
     assignments::server_of,
     host_state::{ComponentStopReason, ComponentSupervisorAction, RequiredComponentStop},
     policy::Policy,

@@ -2,8 +2,8 @@
 
 use crate::{
     executor::ExecutorRequest,
-    host::event_log::{AgentEvent, AgentEventKind},
     host_state::{ComponentKey, ComponentStopReason, ComponentSupervisorAction},
+    system::event_log::{AgentEvent, AgentEventKind},
 };
 
 /// Returns the event for a journal record about a component stop.

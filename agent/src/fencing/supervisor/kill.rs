@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use baton_agent_mysql as mysql;
+use baton_agent_postgresql::pg;
 use baton_model::{
     action::{
         Action,
@@ -24,16 +26,16 @@ use baton_model::{
 
 use crate::{
     action::{
-        self, ActionContext, mysql, pg,
+        self, ActionContext,
         process::{StoppedProcesses, find_matching},
     },
     assignments::ComponentHostResources,
-    host::{
+    host_state::ComponentKey,
+    policy::policy_requirements,
+    system::{
         processes::{self, ProcessInfo},
         services,
     },
-    host_state::ComponentKey,
-    policy::policy_requirements,
 };
 
 /// Timeout for the policy check. If a program is on an unresponsive network share, its path is used unresolved.

@@ -19,10 +19,10 @@ use tokio::{
 
 use crate::{
     executor::ExecutorRequest,
-    host::event_log,
     host_state::{ComponentKey, ComponentStopReason, RequiredComponentStop},
     interventions::NewComponentStopRecord,
     ledger::PendingComponentStop,
+    system::event_log,
 };
 
 /// How long to wait for the journal write before stopping a component. There is no wait after lease expiry.

@@ -11,7 +11,7 @@ use baton_model::time::TimeSpan;
 use baton_platform::clock::Clock;
 use tokio_util::sync::CancellationToken;
 
-use crate::{host::blocking, state::shared_state::SharedHostState};
+use crate::{state::shared_state::SharedHostState, system::blocking};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

@@ -9,14 +9,14 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use baton_agent::{
     action::{ActionContext, ActionContextOptions},
-    host::HostServiceEnvironment,
     policy::Policy,
     secrets::{Secret, SecretProvider},
+    system::HostServiceEnvironment,
 };
 use baton_lab::virtual_host;
-use baton_macros::async_trait;
 use baton_model::{ids::TaskId, outcome::Fault};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;

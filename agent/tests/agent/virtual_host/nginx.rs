@@ -2,10 +2,7 @@
 
 use std::{fs, process::Command};
 
-use baton_agent::{
-    action::{self, ActionFailure},
-    host::HostServiceEnvironment,
-};
+use baton_agent::{action::ActionFailure, system::HostServiceEnvironment};
 use baton_model::{action::Action, outcome::DryRunObservation};
 use serde_json::{Value, json};
 
@@ -20,7 +17,7 @@ const INSIDE: &str = "BATON_NGINX_TEST_INSIDE";
 const URL: &str = "http://127.0.0.1:8080/";
 
 async fn run_on(host: HostServiceEnvironment, name: &str, params: Value) -> Result<Value, String> {
-    let action = action::bind(&Action::parse(name, &params).expect("an action")).expect("valid parameters");
+    let action = baton_agent::bind(&Action::parse(name, &params).expect("an action")).expect("valid parameters");
     match action.act(&context_on(host, None)).await {
         Ok(success) => Ok(success.data),
         Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault)) => Err(fault.to_string()),
@@ -122,7 +119,7 @@ async fn reload_fails_unless_every_unit_survives_it() {
     ] {
         assert_fails(run_on(context.host().clone(), "service.reload", json!({ "name": name })).await, expected);
     }
-    let reload = action::bind(&Action::parse("service.reload", &json!({ "name": "db" })).expect("an action"));
+    let reload = baton_agent::bind(&Action::parse("service.reload", &json!({ "name": "db" })).expect("an action"));
     let observed = reload.expect("valid parameters").observe(&context).await;
     let is_shown =
         matches!(&observed, Ok(DryRunObservation::CannotTell { why }) if why.starts_with("reload db: it is"));

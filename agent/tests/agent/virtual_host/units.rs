@@ -4,8 +4,8 @@
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
 use baton_agent::{
-    action::{self, ActionFailure, HostAction},
-    host::{
+    action::{ActionFailure, HostAction},
+    system::{
         HostServiceEnvironment,
         services::{
             self, ManagedServiceState, ServiceManager as _, scripts::SysvServiceManager, systemd::SystemdManager,
@@ -27,7 +27,7 @@ use super::{
 
 fn service(verb: &str, name: &str) -> Box<dyn HostAction> {
     let action = Action::parse(&format!("service.{verb}"), &json!({ "name": name, "manager": "systemd" }));
-    action::bind(&action.expect("an action")).expect("valid parameters")
+    baton_agent::bind(&action.expect("an action")).expect("valid parameters")
 }
 
 /// Performs the action. Returns its summary or its fault.
@@ -456,7 +456,8 @@ async fn stop_unit_processes() {
     };
     let end = async |seconds: &str, task: Option<TaskId>| {
         let which = json!({ "program": "sleep", "arguments_contain": seconds, "grace": "200ms", "settle": "2s" });
-        let stop = action::bind(&Action::parse("process.stop", &which).expect("an action")).expect("valid parameters");
+        let stop =
+            baton_agent::bind(&Action::parse("process.stop", &which).expect("an action")).expect("valid parameters");
         let context = context_on(HostServiceEnvironment::default(), task);
         // Wait for the `sleep` process to appear, because the unit's shell may not have called exec yet.
         let runs = async {

@@ -8,10 +8,11 @@ use std::{
     process::{self, Command},
 };
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
+use baton_agent_host::action::test_support::is_root;
 use baton_test_kit::poll::until;
 
-use crate::{action::test_support::is_root, case::SystemUnderTest};
+use crate::case::SystemUnderTest;
 
 pub const HOST_MAC: &str = "02:00:00:00:00:01";
 pub const NEIGHBOR_MAC: &str = "02:00:00:00:00:02";

@@ -10,8 +10,8 @@ use axum::http::StatusCode;
 use baton_model::{
     ids::{GroupName, RunId},
     outcome::Fault,
-    view::{GroupView, RunView},
 };
+use baton_status::view::{GroupView, RunView};
 
 use super::{WebConsole, http_status, local_time, lock};
 use crate::{

@@ -7,11 +7,8 @@ use axum::{
     http::StatusCode,
     response::{Html, IntoResponse, Redirect, Response},
 };
-use baton_model::{
-    ids::SiteMoveId,
-    outcome::Fault,
-    view::{GroupView, site_move_kind},
-};
+use baton_model::{ids::SiteMoveId, outcome::Fault};
+use baton_status::view::{GroupView, site_move_kind};
 
 use super::{WebConsole, field, http_status, is_unavailable, lock, read_pages::download};
 use crate::{

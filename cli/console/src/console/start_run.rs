@@ -13,9 +13,9 @@ use baton_model::{
     outcome::Fault,
     plan::RunbookKind,
     runbook::{ADOPT, CATCH_UP},
-    view::{PlanView, RunbookView},
 };
 use baton_proto::v1::PlanRequest;
+use baton_status::view::{PlanView, RunbookView};
 
 use super::{WebConsole, is_unavailable, local_time, lock};
 use crate::{

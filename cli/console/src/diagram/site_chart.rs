@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use baton_model::{
     ids::GroupName,
     time::{Moment, TimeSpan},
-    view::{GroupPhases, SiteMoveEstimate, SitePlanView},
 };
+use baton_status::view::{GroupPhases, SiteMoveEstimate, SitePlanView};
 use maud::{Html, html};
 
 use super::{axis::TimeAxis, diamond, percent};

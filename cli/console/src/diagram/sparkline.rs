@@ -1,6 +1,7 @@
 //! A standby's replication lag over the last hour.
 
-use baton_model::{time::TimeSpan, view::MemberView};
+use baton_model::time::TimeSpan;
+use baton_status::view::MemberView;
 use maud::{Html, html};
 
 use crate::{format, health, status::Tone};

@@ -3,8 +3,8 @@
 use baton_model::{
     ids::HostName,
     time::{Moment, display},
-    view::StepView,
 };
+use baton_status::view::StepView;
 use jiff::tz::TimeZone;
 use maud::{Html, html};
 

@@ -1,7 +1,7 @@
 //! Draws a group's topology: the path of its clients, its sites and members, and the replication between them.
 
 use baton_encoding::join_truncated;
-use baton_model::view::GroupView;
+use baton_status::view::GroupView;
 use maud::{Html, html};
 
 use super::{fit, icon, sparkline, text};

@@ -1,8 +1,8 @@
 //! Alerts, each as a title, one line of detail, and a link to the page that resolves it.
 
-use baton_model::{
+use baton_model::time::Moment;
+use baton_status::{
     alert::Alert,
-    time::Moment,
     view::{GroupView, RunSummary, RunView},
 };
 use maud::{Html, html};

@@ -1,10 +1,7 @@
 //! The confirmation page for an irreversible command to a run or a site move. It shows the command's effect.
 
-use baton_model::{
-    digest::Digest,
-    time::Moment,
-    view::{AvailableRunCommandView, RunView},
-};
+use baton_model::{digest::Digest, time::Moment};
+use baton_status::view::{AvailableRunCommandView, RunView};
 use maud::html;
 
 use super::{PageBody, PageRenderContext, Tab, run::title, run_buttons::label, widgets};

@@ -8,8 +8,8 @@ use baton_model::{
     ids::{GroupName, RunbookName},
     plan::RunbookKind,
     time::Moment,
-    view::{GroupView, RunSummary, RunbookView, SiteEvidence},
 };
+use baton_status::view::{GroupView, RunSummary, RunbookView, SiteEvidence};
 use jiff::tz::TimeZone;
 use maud::{Html, html};
 

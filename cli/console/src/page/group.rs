@@ -1,6 +1,6 @@
 //! The group page: alerts, the topology, the actions, the members and the recent runs.
 
-use baton_model::{
+use baton_status::{
     alert::{self, GroupSummary, IncidentKind},
     view::{GroupView, RunSummary, RunView},
 };

@@ -1,9 +1,7 @@
 //! The hosts page: each host and the coordinators that its agent is connected to. Unreachable hosts come first.
 
-use baton_model::{
-    time::Moment,
-    view::{GroupView, HostResources, HostView},
-};
+use baton_model::{host_resources::HostResources, time::Moment};
+use baton_status::view::{GroupView, HostView};
 use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};

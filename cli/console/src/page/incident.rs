@@ -1,6 +1,6 @@
 //! A group's incident: what has happened, what Baton is doing, and whether a person must act.
 
-use baton_model::{
+use baton_status::{
     alert::{GroupSummary, Incident, IncidentKind},
     view::GroupView,
 };

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_model::{
+use baton_model::ids::RunId;
+use baton_status::{
     alert::{GroupSummary, IncidentKind},
-    ids::RunId,
     view::{ClusterView, CoordinatorView, GroupView, RunView, SystemStatusView, TextColor},
 };
 use maud::{Html, html};

@@ -7,10 +7,10 @@ use baton_model::{
     outcome::Fault,
     plan::RunbookKind,
     time::{Moment, display},
-    view::{GroupView, PlanView, RunbookView, TextColor},
 };
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::PlanRequest;
+use baton_status::view::{GroupView, PlanView, RunbookView, TextColor};
 use jiff::tz::TimeZone;
 use maud::{Html, html};
 

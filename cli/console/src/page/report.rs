@@ -5,10 +5,12 @@
 
 use baton_encoding::join_truncated;
 use baton_model::{
-    alert,
     author::{ChangeActor, ChangeAuthor},
     plan::RunbookKind,
     time::{Moment, display},
+};
+use baton_status::{
+    alert,
     view::{GroupView, RunSummary, RunTriggerKind, RunView, SiteEvidence, SiteMoveView, TaskView, site_move_kind},
 };
 use jiff::tz::TimeZone;

@@ -1,9 +1,7 @@
 //! The run page: key figures, the timeline, the selected task with the available commands, and the list of steps.
 
-use baton_model::{
-    plan::RunbookKind,
-    view::{GroupView, RunView, describe_options},
-};
+use baton_model::plan::RunbookKind;
+use baton_status::view::{GroupView, RunView, describe_options};
 use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};

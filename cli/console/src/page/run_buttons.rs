@@ -1,10 +1,8 @@
 //! Buttons for the commands that a run accepts. The coordinators supply the commands and their descriptions.
 
-use baton_model::{
-    author::ChangeActor,
-    view::{AvailableRunCommandView, RunPhaseView, RunView},
-};
+use baton_model::author::ChangeActor;
 use baton_platform::identity::OperatorRole;
+use baton_status::view::{AvailableRunCommandView, RunPhaseView, RunView};
 use maud::{Html, html};
 
 use super::{PageRenderContext, widgets};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use baton_model::{
     outcome::Fault,
     runbook::{MOVED_GUARD, RunbookInput, RunbookInputType, STANDBY_GUARD},
-    view::{GroupView, MemberView, RunbookView},
 };
 use baton_proto::v1::PlanRequest;
+use baton_status::view::{GroupView, MemberView, RunbookView};
 use maud::{Html, html};
 use serde_json::Value;
 

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_model::{
-    time::{Moment, TimeSpan},
-    view::{RunSummary, RunTriggerKind},
-};
+use baton_model::time::{Moment, TimeSpan};
+use baton_status::view::{RunSummary, RunTriggerKind};
 use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};

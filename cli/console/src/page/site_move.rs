@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use baton_encoding::join_truncated;
-use baton_model::{
-    ids::GroupName,
-    view::{AvailableRunCommandView, GroupPhases, SiteMoveGroupView, SiteMoveView, site_move_kind},
-};
+use baton_model::ids::GroupName;
 use baton_platform::identity::OperatorRole;
+use baton_status::view::{AvailableRunCommandView, GroupPhases, SiteMoveGroupView, SiteMoveView, site_move_kind};
 use maud::{Html, html};
 
 use super::{PageBody, PageRenderContext, Tab, confirm::Confirmation, run_buttons::render_choice, widgets};

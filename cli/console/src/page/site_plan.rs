@@ -1,11 +1,8 @@
 //! The preview of a site move: the order of the groups, their estimated downtime, and the form that starts the move.
 
 use baton_encoding::join_truncated;
-use baton_model::{
-    ids::GroupName,
-    outcome::Fault,
-    view::{GroupView, SitePlanGroupView, SitePlanView, SystemStatusView, site_move_kind},
-};
+use baton_model::{ids::GroupName, outcome::Fault};
+use baton_status::view::{GroupView, SitePlanGroupView, SitePlanView, SystemStatusView, site_move_kind};
 use maud::{Html, html};
 
 use super::{

@@ -1,7 +1,7 @@
 //! The wall display: a status page of all groups for a large shared screen. The page needs no login, so it shows no
 //! user names and no text from hosts or operators.
 
-use baton_model::{
+use baton_status::{
     alert::Alert,
     view::{ClusterView, GroupView, SystemStatusView},
 };

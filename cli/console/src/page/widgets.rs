@@ -3,8 +3,8 @@
 use baton_model::{
     outcome::Fault,
     time::{Moment, TimeSpan, display},
-    view::{ChangeHistoryEntry, StaleStateView, TextLine},
 };
+use baton_status::view::{ChangeHistoryEntry, StaleStateView, TextLine};
 use btn::catalogue;
 use maud::{Html, html};
 

@@ -2,21 +2,23 @@
 
 use std::sync::{Arc, Mutex};
 
+use async_trait::async_trait;
 use axum::{
     Router,
     body::{Body, to_bytes},
     http::{Request, StatusCode, header},
 };
 use baton_console::{backend::ConsoleBackend, console::WebConsole, page::PageRenderContext};
-use baton_macros::async_trait;
 use baton_model::{
     ids::{GroupName, HostName, RunId, SiteMoveId},
     outcome::Fault,
     plan::RunbookKind,
-    view::{GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView},
 };
 use baton_platform::{identity::OperatorRole, random::RandomSource};
 use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest, StartRequest};
+use baton_status::view::{
+    GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView,
+};
 use tower::Service as _;
 
 use crate::{clusters, documents, form::FormSubmission, site_moves};

@@ -1,8 +1,9 @@
 //! Tests that only an operator's explicit choice accepts data loss, or declares the old primary off.
 
 use axum::http::StatusCode;
-use baton_model::{outcome::Fault, plan::RunbookKind, view::RunbookView};
+use baton_model::{outcome::Fault, plan::RunbookKind};
 use baton_platform::identity::OperatorRole;
+use baton_status::view::RunbookView;
 
 use crate::{
     browser::{TestBrowser, TestHttpResponse, page_context},

@@ -9,12 +9,12 @@ use baton_model::{
     plan::RunbookKind,
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, StandbyPromotionReadiness},
     time::TimeSpan,
-    view::{
-        ClientEndpointKind, ClientEndpointView, GroupView, HostView, MemberView, RunView, StepDisplayState,
-        SystemStatusView, TaskDisplayState, UnexpectedPrimaryView,
-    },
 };
 use baton_platform::identity::OperatorRole;
+use baton_status::view::{
+    ClientEndpointKind, ClientEndpointView, GroupView, HostView, MemberView, RunView, StepDisplayState,
+    SystemStatusView, TaskDisplayState, UnexpectedPrimaryView,
+};
 use serde_json::json;
 
 use crate::{

@@ -6,19 +6,21 @@ use baton_console::{
     query::PageQuery,
 };
 use baton_model::{
-    alert::GroupSummary,
     assignment::ComponentHealth,
     outage::Outage,
     outcome::Fault,
     plan::RunbookKind,
     readiness::RunbookReadiness,
     time::{Moment, TimeSpan},
+};
+use baton_platform::identity::OperatorRole;
+use baton_status::{
+    alert::GroupSummary,
     view::{
         AutoFailoverView, ComponentView, GroupView, LeaseView, MemberView, RunTriggerKind, RunView,
         RunbookReadinessView, SystemStatusView,
     },
 };
-use baton_platform::identity::OperatorRole;
 
 use crate::{
     browser::{TestBrowser, page_context},

@@ -1,8 +1,8 @@
 //! Tests the filters of the runs page.
 
 use baton_console::{page::runs, query::PageQuery};
-use baton_model::view::{RunSummary, RunTriggerKind};
 use baton_platform::identity::OperatorRole;
+use baton_status::view::{RunSummary, RunTriggerKind};
 
 use crate::{browser::page_context, documents, rendering::render_text};
 

@@ -1,15 +1,11 @@
 //! Tests the preview, start and control of a site move.
 
 use axum::http::{StatusCode, header};
-use baton_model::{
-    ids::StepId,
-    outage::Outage,
-    outcome::Fault,
-    plan::RunbookKind,
-    time::TimeSpan,
-    view::{GroupPhases, RoleTransferView, RunSummary, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView},
-};
+use baton_model::{ids::StepId, outage::Outage, outcome::Fault, plan::RunbookKind, time::TimeSpan};
 use baton_platform::identity::OperatorRole;
+use baton_status::view::{
+    GroupPhases, RoleTransferView, RunSummary, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView,
+};
 
 use crate::{
     browser::{TestBrowser, page_context},

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use baton_model::{
+use baton_model::ids::GroupName;
+use baton_status::{
     forecast::LossForecast,
-    ids::GroupName,
     view::{ApplyResultView, GroupView},
 };
 use tokio::time::{Instant, sleep};

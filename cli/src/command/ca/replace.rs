@@ -10,7 +10,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use baton_model::view::{ClusterView, HostView};
 use baton_platform::{
     ca::{CERTIFICATE_VALIDITY_DEFAULT, CaOptions, CaRotation, CaTrustState, CertificateAuthority},
     clock::SystemClock,
@@ -18,6 +17,7 @@ use baton_platform::{
     tls::TlsMaterial,
 };
 use baton_proto::v1::{CertificateRequest, SignRequest, certificates_client::CertificatesClient};
+use baton_status::view::{ClusterView, HostView};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;

@@ -3,13 +3,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use baton_model::{time::Moment, view::ClusterView};
+use baton_model::time::Moment;
 use baton_platform::{
     address::HostPort,
     clock::{Clock as _, SystemClock},
     identity::{Identity, ReplacementTime, RevocationId, RevocationList},
 };
 use baton_proto::v1::{ClusterRequest, operator_client::OperatorClient};
+use baton_status::view::ClusterView;
 use baton_wire::length::RESPONSE_BYTES_MAX;
 use clap::Args;
 use tokio::{task::JoinSet, time::timeout};

@@ -3,8 +3,9 @@
 //! The operator confirms with the cluster name instead of "yes", because this can lose committed changes and is
 //! irreversible.
 
-use baton_model::{outcome::Fault, view::MembershipChangeView};
+use baton_model::outcome::Fault;
 use baton_proto::v1::ClusterRequest;
+use baton_status::view::MembershipChangeView;
 use clap::Args;
 
 use super::{CliSession, members};

@@ -3,8 +3,8 @@
 //! The agents may have seen a higher cluster generation, group epoch or run number than the restored coordinators know.
 //! The command raises each of these counters above the agents' values.
 
-use baton_model::view::MembershipChangeView;
 use baton_proto::v1::ClusterRequest;
+use baton_status::view::MembershipChangeView;
 use clap::Args;
 
 use super::{CliSession, force::confirm_with_name};

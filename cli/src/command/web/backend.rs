@@ -5,14 +5,16 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use baton_console::backend::ConsoleBackend;
-use baton_macros::async_trait;
 use baton_model::{
     ids::{GroupName, HostName, RunId, SiteMoveId},
     outcome::Fault,
-    view::{GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView},
 };
 use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest, StartRequest};
+use baton_status::view::{
+    GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView,
+};
 
 use crate::{
     client::CoordinatorClient,

@@ -1,9 +1,7 @@
 //! The footer of the run tree: the outcome, or what the run is waiting for and the available commands.
 
-use baton_model::{
-    time::Moment,
-    view::{RunView, RunWaitText, StepDisplayState, UNKNOWN_OUTCOME_ADVICE},
-};
+use baton_model::time::Moment;
+use baton_status::view::{RunView, RunWaitText, StepDisplayState, UNKNOWN_OUTCOME_ADVICE};
 
 use crate::output::{
     explanation,

@@ -12,14 +12,13 @@ use baton_model::{
     time::TimeSpan,
 };
 
+use super::{LogApplyContext, group_not_found, lease_holders, record_history, recover_cluster::jump_counter};
 use crate::{
-    assign,
     command::{GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, ProposalResult},
+    lease,
     level::{FeatureLevel, GatedClusterFeature},
     state::{Group, MemberUnavailability, REMOVED_MAX, RemovedGroup, ReplicatedState},
 };
-
-use super::{LogApplyContext, group_not_found, lease_holders, record_history, recover_cluster::jump_counter};
 
 /// A group that is created within this period after disaster recovery may not really be new. It may have been defined
 /// in Raft log entries that were lost.
@@ -137,7 +136,7 @@ pub(super) fn define(
     }
     if is_confirmed
         && let Some(host) =
-            assign::lease_holders(group).find(|host| host_leaves_primary(&group.primary, host, definition))
+            lease::lease_holders(group).find(|host| host_leaves_primary(&group.primary, host, definition))
     {
         return Err(Fault::new(
             btn::PRIMARY_HOST_REMOVED,

@@ -8,14 +8,12 @@ use baton_model::{
     outcome::Fault,
 };
 
+use super::{LogApplyContext, with_run};
 use crate::{
-    assign,
     command::ProposalResult,
-    progress,
+    lease, progress,
     state::{ReplicatedState, RunPhase, run::StepStatus},
 };
-
-use super::{LogApplyContext, with_run};
 
 pub(super) fn end(
     state: &mut ReplicatedState,
@@ -43,11 +41,11 @@ pub(super) fn end(
             return Ok(ProposalResult::Already);
         }
         let Some(group) = state.groups.get(&id.group) else { return Ok(ProposalResult::Already) };
-        if !assign::hosts_to_fence(group).any(|holder| holder == host) {
+        if !lease::hosts_to_fence(group).any(|holder| holder == host) {
             return Ok(ProposalResult::Already);
         }
         ended.insert(host.clone(), how.to_owned());
-        let all = assign::hosts_to_fence(group).all(|holder| ended.contains_key(holder));
+        let all = lease::hosts_to_fence(group).all(|holder| ended.contains_key(holder));
         let event = match group.is_fenced_by_standbys() {
             true => format!("{host} is fenced: {how}"),
             false => format!("the lease of {host} has ended: {how}"),

@@ -8,8 +8,8 @@ use baton_model::{
     ids::{HostName, RunId},
     plan::{PlanStep, SkippedHostTasks, SkippedTask, StepFailurePolicy, StepOperation, UnreachableHostPolicy},
     runbook::CATCH_UP,
-    view::RollbackRecord,
 };
+use baton_status::view::RollbackRecord;
 
 use super::confirm_cause::truncate_text;
 use crate::{

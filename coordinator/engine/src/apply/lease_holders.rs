@@ -9,13 +9,12 @@ use std::collections::BTreeSet;
 
 use baton_model::ids::{Epoch, GroupName, HostName};
 
+use super::confirm_cause::truncate_text;
 use crate::{
-    assign,
     command::{GroupDefinition, HostsWithUnchangedLeaseRequirements, ProposalResult},
+    lease,
     state::{Group, ReplicatedState},
 };
-
-use super::confirm_cause::truncate_text;
 
 /// Marks a host as a confirmed lease holder after its agent reports that it holds or has released the lease. `index` is
 /// the Raft log index of the latest role assignment that the agent has received.
@@ -26,7 +25,7 @@ pub(super) fn confirm_holder(
     epoch: Epoch,
     index: u64,
 ) -> ProposalResult {
-    let is_candidate = assign::lease_candidates(state, name).any(|holder| holder == host);
+    let is_candidate = lease::lease_candidates(state, name).any(|holder| holder == host);
     let Some(group) = state.groups.get_mut(name) else { return ProposalResult::Already };
     if group.epoch != epoch || !is_candidate {
         return ProposalResult::Already;
@@ -50,7 +49,7 @@ pub(super) fn unconfirm_holder(
     epoch: Epoch,
     reason: &str,
 ) -> ProposalResult {
-    let is_candidate = assign::lease_candidates(state, name).any(|holder| holder == host);
+    let is_candidate = lease::lease_candidates(state, name).any(|holder| holder == host);
     let Some(group) = state.groups.get_mut(name).filter(|group| group.epoch == epoch) else {
         return ProposalResult::Already;
     };
@@ -71,7 +70,7 @@ pub(super) fn set_suspended(
     is_suspended: bool,
     index: u64,
 ) -> ProposalResult {
-    let is_allowed = !is_suspended || assign::may_suspend_lease(state, name, host);
+    let is_allowed = !is_suspended || lease::may_suspend_lease(state, name, host);
     let is_change = |group: &&mut Group| group.epoch == epoch && group.suspension.hosts.contains(host) != is_suspended;
     let Some(group) = state.groups.get_mut(name).filter(|group| is_allowed && is_change(group)) else {
         return ProposalResult::Already;

@@ -8,15 +8,14 @@ use baton_model::{
     plan::{PlanStep, StepOperation},
 };
 
+use super::{LogApplyContext, retry_tasks::run_finished_error, with_run};
 use crate::{
-    assign,
     command::ProposalResult,
+    lease,
     level::GatedClusterFeature,
     progress,
     state::{ReplicatedState, Run},
 };
-
-use super::{LogApplyContext, retry_tasks::run_finished_error, with_run};
 
 pub(super) fn override_guard(
     state: &mut ReplicatedState,
@@ -79,7 +78,7 @@ fn overridable_guards(state: &ReplicatedState, run: &Run) -> Vec<String> {
     let needs_fencing =
         moves || (run.phase.is_abort() && state.level.has(GatedClusterFeature::UnreachableHostDecision));
     let has_hosts_to_fence =
-        state.groups.get(&run.plan.group).is_some_and(|group| assign::hosts_to_fence(group).next().is_some());
+        state.groups.get(&run.plan.group).is_some_and(|group| lease::hosts_to_fence(group).next().is_some());
     // Without a fence, the override is the operator's word that an unreachable primary is off.
     let may_vouch = run.plan.transfer_stage().is_some()
         && !run.phase.is_abort()
@@ -104,7 +103,7 @@ fn explain_futility(state: &ReplicatedState, run: &Run, guard: &str) -> Option<&
         |step: &PlanStep| run.steps.get(&step.id).is_some_and(|own| own.is_finished() && own.is_successful());
     let awaits_holder = || {
         let mut open = run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.status.is_open());
-        open.any(|task| assign::lease_holders(group).any(|holder| *holder == task.host))
+        open.any(|task| lease::lease_holders(group).any(|holder| *holder == task.host))
     };
     match guard {
         DEPENDENCIES => None,

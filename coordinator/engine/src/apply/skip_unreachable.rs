@@ -11,18 +11,16 @@ use baton_model::{
     plan::UnreachableHostPolicy,
 };
 
+use super::{LogApplyContext, with_run};
 use crate::{
-    assign,
     command::ProposalResult,
     due::can_give_up,
-    progress,
+    lease, progress,
     state::{
         ReplicatedState, Run, TaskStatus,
         run::{ActionAfterTaskCancellation, is_undo},
     },
 };
-
-use super::{LogApplyContext, with_run};
 
 pub(super) fn skip(
     state: &mut ReplicatedState,
@@ -76,5 +74,5 @@ fn may_leave_second_writer(state: &ReplicatedState, run: &Run, id: &TaskId) -> b
         && (stops || may_demote)
         && run.plan.transfer_stage().is_some()
         && group.definition.replication.is_none()
-        && !assign::lease_holders(group).any(|holder| *holder == id.host)
+        && !lease::lease_holders(group).any(|holder| *holder == id.host)
 }

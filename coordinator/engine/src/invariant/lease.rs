@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use baton_model::ids::HostName;
 
 use crate::{
-    assign::hosts_to_fence,
+    lease::hosts_to_fence,
     level::GatedClusterFeature,
     state::{ReplicatedState, run::StepStatus},
 };

@@ -86,7 +86,7 @@ pub(super) fn transfer(
     }
     group.lease_before = None;
     if level.has(GatedClusterFeature::Supersession) {
-        crate::assign::forget_other_candidates(group);
+        crate::lease::forget_other_candidates(group);
     } else {
         group.holding.clear();
     }

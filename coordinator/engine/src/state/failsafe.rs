@@ -18,7 +18,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Group, Run};
-use crate::assign::lease_holders;
+use crate::lease::lease_holders;
 
 /// The failsafe standbys of one host that holds the lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -14,7 +14,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    assign,
+    lease,
     level::FeatureLevel,
     progress::{changing_tasks, outstanding_undo},
     service_starts::ServiceStart,
@@ -162,7 +162,7 @@ fn place_of_start(plan: &ExecutionPlan, host: &HostName) -> usize {
 /// An agent ends the tasks of an earlier run before it starts one of a later run, so an empty task waits for that. The
 /// role transfer itself waits for the lease holders.
 fn cancel_step(state: &ReplicatedState, run: &Run) -> Option<PlanStep> {
-    let holders: BTreeSet<&HostName> = assign::hosts_to_fence(state.groups.get(&run.id.group)?).collect();
+    let holders: BTreeSet<&HostName> = lease::hosts_to_fence(state.groups.get(&run.id.group)?).collect();
     let tasks = run.steps.values().flat_map(|step| &step.tasks);
     let running = tasks.filter(|task| task.may_be_running() && !task.spec().is_read_only());
     let is_in_service = |host: &&HostName| !state.is_host_drained(run, host);

@@ -1,8 +1,8 @@
 //! Failsafe mode: which standbys the primary's agent may depend on, and when a run has fenced it.
 
 use baton_engine::{
-    assign::lease_holders,
     command::{GroupDefinition, GroupLeaseSettings, LogCommand, ProposalResult},
+    lease::lease_holders,
     state::{FailsafeFence, Group, ReplicationRule},
 };
 use baton_model::{

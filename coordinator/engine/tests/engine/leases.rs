@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_engine::{
-    assign::{host_role, lease_holders, max_lease_validity},
+    assign::host_role,
     command::{GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, LogCommand, ProposalResult},
+    lease::{lease_holders, max_lease_validity},
     level::FeatureLevel,
     state::{self, RunPhase, run::StepStatus},
 };

@@ -8,18 +8,20 @@ use baton_engine::{
     state::notifications::OPEN_ALERTS_MAX,
 };
 use baton_model::{
-    alert::Alert,
     author::{ChangeActor, ChangeAuthor},
     ids::ChannelName,
     notifications::{NotificationChannel, NotificationSeverity},
     outcome::TaskOutcome,
     time::TimeSpan,
 };
+use baton_status::alert::Alert;
 use serde_json::{Value, json};
 
-use crate::fixture::{EngineFixture, action_step, group, name, operator, transfer};
-use crate::golden::assert_golden;
-use crate::windows::window;
+use crate::{
+    fixture::{EngineFixture, action_step, group, name, operator, transfer},
+    golden::assert_golden,
+    windows::window,
+};
 
 fn source() -> DefinitionSource {
     DefinitionSource { path: "notices.yaml".to_owned(), text: "notices: shop".to_owned() }

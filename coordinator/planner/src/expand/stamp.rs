@@ -4,10 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use baton_model::{
-    view::ExpansionStamp,
-    yaml::{self, YamlNode},
-};
+use baton_model::yaml::{self, YamlNode};
+use baton_status::view::ExpansionStamp;
 
 use super::{
     COMPLETE_EXPANSION_LEVEL,

@@ -447,9 +447,9 @@ fn stored_group_without_consent_gets_critical_alert() {
     let (sessions, _events) = crate::agents::sessions::AgentSessionRegistry::new();
     let state = ReplicatedState::default();
     let view = crate::views::group::view(&state, &definition.name, &group, &Default::default(), &sessions, Moment(1));
-    let alerts = baton_model::alert::group_alerts(&view);
+    let alerts = baton_status::alert::group_alerts(&view);
     let alert = alerts.iter().find(|alert| alert.key == "shop/automatic/consent").expect("an alert");
-    assert_eq!(alert.grade, baton_model::alert::AlertSeverity::Critical);
+    assert_eq!(alert.grade, baton_status::alert::AlertSeverity::Critical);
     assert!(alert.says.contains("add \"max_data_loss: 1m\" under automatic"), "{}", alert.says);
 }
 

@@ -1,6 +1,7 @@
 //! Tests for which runbooks are ready, not ready or not checked, given the runbook and the hosts' responses.
 
-use baton_model::{config_drift::ConfigDrift, ids::RunId};
+use baton_model::ids::RunId;
+use baton_status::config_drift::ConfigDrift;
 use serde_json::json;
 
 use super::*;

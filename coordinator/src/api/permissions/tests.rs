@@ -4,7 +4,6 @@
 use std::{net::SocketAddr, path::Path};
 
 use baton_engine::command::LogCommand;
-use baton_model::view::{HostView, SystemStatusView};
 use baton_platform::{
     address::HostPort,
     ca::{CaOptions, CertificateAuthority, CertificateOptions},
@@ -18,6 +17,7 @@ use baton_proto::v1::{
     StartRequest, WatchRequest, certificates_client::CertificatesClient, certificates_server::CertificatesServer,
     operator_client::OperatorClient, operator_server::OperatorServer,
 };
+use baton_status::view::{HostView, SystemStatusView};
 use baton_test_kit::repository;
 use baton_wire::fault::from_status;
 use tokio_util::sync::CancellationToken;

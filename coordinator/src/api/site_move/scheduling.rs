@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use baton_engine::command::{LogCommand, SiteMoveStart};
-use baton_model::{author::ChangeActor, outcome::Fault, time::Moment, view::site_blocked_error};
+use baton_model::{author::ChangeActor, outcome::Fault, time::Moment};
 use baton_proto::v1::{SitePlanRequest, SiteStartRequest};
+use baton_status::view::site_blocked_error;
 use baton_wire::fault::to_status;
 use bytes::Bytes;
 use tonic::Status;

@@ -3,12 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use baton_model::{
+use baton_model::{assignment::ComponentHealth, readiness::RunbookReadiness, replication::StandbyPromotionReadiness};
+use baton_status::{
     alert::AlertSeverity,
-    assignment::ComponentHealth,
     forecast::{DataLoss, ForecastOutcome, Recovery},
-    readiness::RunbookReadiness,
-    replication::StandbyPromotionReadiness,
     verdict::{GroupVerdict, ServiceState, is_primary_unreachable, probes_show_service},
     view::{GroupView, MemberStanding, SystemStatusView},
 };

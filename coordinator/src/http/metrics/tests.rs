@@ -10,8 +10,8 @@ use baton_model::{
     readiness::RunbookReadiness,
     replication::StandbyPromotionReadiness,
     time::TimeSpan,
-    view::{ClusterView, RunbookReadinessView},
 };
+use baton_status::view::{ClusterView, RunbookReadinessView};
 use serde_json::json;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Suspends a lease while its agent or an operator asks for that, and ends the suspension afterwards.
 
-use baton_engine::{assign, command::LogCommand, state::ReplicatedState};
+use baton_engine::{command::LogCommand, lease, state::ReplicatedState};
 use baton_model::ids::{GroupName, HostName};
 
 use super::{FencingContext, FencingTracker, should_propose};
@@ -17,7 +17,7 @@ impl FencingTracker {
         let (report, _) = context.sessions.lease_report(host, name)?;
         let is_wanted = report.wants_suspension || group.suspension.is_requested;
         let is_due = match group.suspension.hosts.contains(host) {
-            false => is_wanted && assign::may_suspend_lease(state, name, host),
+            false => is_wanted && lease::may_suspend_lease(state, name, host),
             // Without a valid lease, the agent would stop the service as soon as it enforced the lease again.
             true => !is_wanted && report.lease_left.0 > 0,
         };

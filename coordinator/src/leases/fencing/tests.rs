@@ -11,6 +11,7 @@ use std::{
 use baton_engine::{
     command::{DefinitionSource, GroupDefinition, GroupLeaseSettings},
     due::{self, PendingTaskOrder},
+    lease,
     level::FeatureLevel,
     state::{TaskState, TaskStatus},
 };
@@ -515,11 +516,11 @@ async fn disabled_lease_is_tracked_until_already_granted_leases_expire() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     fixture.define(None).await;
-    assert_eq!(assign::lease_holders(&fixture.group()).count(), 2, "a granted lease may still be valid");
+    assert_eq!(lease::lease_holders(&fixture.group()).count(), 2, "a granted lease may still be valid");
     assert_eq!(leader.tick(&fixture, None).await, "");
     fixture.expire_leases();
     assert_eq!(leader.tick(&fixture, None).await, "forgotten");
-    assert_eq!(assign::lease_holders(&fixture.group()).count(), 0);
+    assert_eq!(lease::lease_holders(&fixture.group()).count(), 0);
 }
 
 /// Redefines the test group with `h1` as the primary's database host, and `h3` as the standby's.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use baton_engine::{assign, due::PendingTaskOrder, progress::is_optional, state::Group};
+use baton_engine::{due::PendingTaskOrder, lease, progress::is_optional, state::Group};
 use baton_model::{
     group::{Lease, with_clock_drift},
     ids::{GroupName, HostName, RunId, TaskId},
@@ -32,7 +32,7 @@ impl FencingTracker {
         let awaited = context.log.with(|replica| {
             let state = &replica.state;
             let holds =
-                state.groups.get(group).is_some_and(|group| assign::lease_holders(group).any(|holder| holder == host));
+                state.groups.get(group).is_some_and(|group| lease::lease_holders(group).any(|holder| holder == host));
             let is_excused = state.runs.get(&task.run).is_some_and(|run| {
                 let is_optional = run.planned_step(&task.step).is_some_and(|step| is_optional(state, run, step));
                 run.overridden("lease").is_some() || is_optional
@@ -143,7 +143,7 @@ pub fn has_task_stopped(context: &FencingContext<'_>, order: &PendingTaskOrder) 
     let (group, host) = (&order.task.run.group, &order.task.host);
     let remaining = context.log.with(|replica| {
         let group = replica.state.groups.get(group)?;
-        let holds = assign::lease_holders(group).any(|holder| holder == host);
+        let holds = lease::lease_holders(group).any(|holder| holder == host);
         let rule = group.definition.lease.as_ref().filter(|_| holds)?;
         // If the group file has changed, the duration of the last granted lease is unknown.
         let granted = group.lease_before.is_none().then_some(rule.lease);

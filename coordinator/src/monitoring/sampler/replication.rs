@@ -8,12 +8,12 @@ use baton_model::{
     database::RecentCrashes,
     ids::{MemberName, SampleName},
     outcome::Fault,
-    replication::{
-        GroupReplicationSamples, HostReplicationSample, MemberReplicationStatus, ReplicationProgress, assess,
-    },
+    replication::{MemberReplicationStatus, ReplicationProgress},
     time::{Moment, TimeSpan},
 };
 use baton_planner::sample::HostStatusQuery;
+
+use crate::monitoring::assessment::{GroupReplicationSamples, HostReplicationSample, assess};
 
 /// When a group's primary last changed, and when its last runs ended. These times determine which replication status
 /// samples are still valid.

@@ -17,10 +17,10 @@ use baton_model::{
     parse::{parse_group, parse_runbook},
     passwords::LiteralPasswords,
     runbook::Runbook,
-    view::ExpansionStamp,
     yaml,
 };
 use baton_planner::expand::read_stamp;
+use baton_status::view::ExpansionStamp;
 
 use super::no_longer_valid;
 

@@ -8,8 +8,8 @@ use baton_engine::{
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
     time::Moment,
-    view::GroupView,
 };
+use baton_status::view::GroupView;
 
 use super::*;
 use crate::{agents::sessions::AgentSessionRegistry, peers::reachability::ReachabilitySnapshot, views};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use baton_engine::{
-    assign::lease_holders,
     failure_detection::{
         CoordinatorHealthReport, CounterEvidence, FailureDetectionInput, PrimaryVerdict, StandbyLogins,
         failing_on_target, failure_shared_with, is_reported, judge_primary,
     },
+    lease::lease_holders,
     state,
 };
 use baton_model::{

@@ -7,8 +7,8 @@ use std::{
 };
 
 use baton_engine::{
-    assign,
     failure_detection::stopped_by_agent,
+    lease,
     state::{self, MemberUnavailability, RepairTarget, ReplicatedState, RunPhase},
 };
 use baton_model::{
@@ -17,8 +17,8 @@ use baton_model::{
     ids::{GroupName, HostName, RunId},
     runbook::AUTO_START,
     time::{Moment, TimeSpan},
-    view::FailoverDecisionView,
 };
+use baton_status::view::FailoverDecisionView;
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -64,7 +64,7 @@ fn repair_of(group: &state::Group) -> Option<(RepairTarget, RepairDefinition)> {
 /// When an agent stopped the primary in the current epoch. A former primary's report counts for nothing.
 fn stop_time(group: &state::Group, name: &GroupName, sessions: &AgentSessionRegistry) -> Option<Moment> {
     let observations = sessions.observations();
-    let hosts = assign::hosts_to_fence(group)
+    let hosts = lease::hosts_to_fence(group)
         .filter(|host| sessions.lease_report(host, name).is_some_and(|(report, _)| report.epoch == group.epoch));
     stopped_by_agent(hosts.filter_map(|host| observations.get(host)).flatten().filter(|seen| seen.group == *name))
 }

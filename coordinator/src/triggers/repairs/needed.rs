@@ -6,7 +6,8 @@ use std::{
 };
 
 use baton_engine::state::RepairTarget;
-use baton_model::{ids::GroupName, view::RepairView};
+use baton_model::ids::GroupName;
+use baton_status::view::RepairView;
 
 /// The repairs whose condition held at the last evaluation of each group. Clones share state.
 #[derive(Clone, Default)]

@@ -6,10 +6,9 @@ use baton_engine::{
     command::{LogCommand, SiteMoveStart},
     state::{self, ReplicatedState, ScheduledRun, ScheduledSiteMove},
 };
-use baton_model::{
-    alert::Alert, author::ChangeActor, ids::GroupName, outcome::Fault, plan::ExecutionPlan, time::TimeSpan,
-};
+use baton_model::{author::ChangeActor, ids::GroupName, outcome::Fault, plan::ExecutionPlan, time::TimeSpan};
 use baton_proto::v1::{SiteGroupOptions, SitePlanRequest};
+use baton_status::alert::Alert;
 use futures::future::join_all;
 
 use super::{RunScheduler, ScheduledRunBlocker, temporarily_blocked};

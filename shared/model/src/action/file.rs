@@ -77,8 +77,7 @@ spec! {
 /// Ensures that a line is present in a text file, or absent from it.
 ///
 /// The file keeps its encoding, which can be UTF-8, UTF-16 with a byte order mark, or any encoding that includes ASCII.
-/// A new line gets the same line ending as the others. A file that mixes encodings is read as UTF-8 if it contains a
-/// word from the step's parameters in UTF-8.
+/// A new line gets the same line ending as the others. Bytes that the edit does not touch stay as they are.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FileLineParams {

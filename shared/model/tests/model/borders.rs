@@ -10,12 +10,15 @@ use baton_test_kit::repository;
 
 /// The only modules that may use OS-specific APIs. Where Linux and Windows differ, a module has a separate file for
 /// each OS.
-const PLATFORM_MODULES: [&str; 7] = [
+const PLATFORM_MODULES: [&str; 10] = [
     "shared/platform/src/atomic_file",
     "shared/platform/src/private_files",
     "shared/platform/src/shutdown",
     "shared/platform/src/os",
-    "agent/actions/src/host",
+    "agent/host/src/system",
+    "agent/postgresql/src/postgres",
+    "agent/postgresql/src/postmaster",
+    "agent/sqlserver/src/client",
     "agent/src/os_service",
     "agent/src/fencing/watchdog",
 ];
@@ -47,8 +50,8 @@ const PORTABLE_DIRS: [&str; 3] = ["shared", "agent", "cli"];
 
 /// Files that only Linux uses, in addition to each `unix.rs`.
 const LINUX_ONLY_FILES: [&str; 3] = [
-    "agent/actions/src/host/services/systemd",
-    "agent/actions/src/host/file_permissions.rs",
+    "agent/host/src/system/services/systemd",
+    "agent/host/src/system/file_permissions.rs",
     "shared/platform/src/tls/incoming.rs",
 ];
 
@@ -125,8 +128,16 @@ fn linux_specific_hints_appear_only_in_linux_code() {
 /// Messages may suggest an action, so only a string that is a whole name or a prefix of names is refused.
 #[test]
 fn action_names_are_confined_to_action_modules() {
-    const ACTION_MODULES: [&str; 3] =
-        ["shared/model/src/action/", "shared/model/src/database", "agent/actions/src/action/"];
+    const ACTION_MODULES: [&str; 8] = [
+        "shared/model/src/action/",
+        "shared/model/src/database",
+        "agent/host/src/action/",
+        "agent/files/",
+        "agent/postgresql/",
+        "agent/sqlserver/",
+        "agent/mysql/",
+        "agent/actions/src/sql",
+    ];
     let names = baton_model::action::SPECS.iter().map(|spec| spec.name);
     let prefixes = names.clone().flat_map(|name| name.match_indices('.').map(move |(dot, _)| &name[..=dot]));
     let literals: BTreeSet<String> = names.chain(prefixes).map(|name| format!("{name:?}")).collect();

@@ -12,19 +12,18 @@ use baton_test_kit::repository;
 /// Dependencies used only by generated code.
 const GENERATED_CODE_DEPENDENCIES: [(&str, &str); 1] = [("baton-bench", "tonic-prost")];
 
-/// The workspace crates that each product crate may depend on, apart from `baton-errors` and `baton-macros`, which
-/// all may use.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
+/// The workspace crates that each product crate may depend on, apart from `baton-errors`, which all may use.
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
     ("baton-proto", &[]),
     ("baton-encoding", &[]),
     ("baton-errors", &[]),
-    ("baton-macros", &[]),
     ("baton-model", &["baton-encoding"]),
+    ("baton-status", &["baton-encoding", "baton-model"]),
     ("baton-wire", &["baton-encoding", "baton-model", "baton-proto"]),
     ("baton-platform", &["baton-encoding", "baton-proto"]),
     ("baton-web", &["baton-platform"]),
-    ("baton-engine", &["baton-encoding", "baton-model"]),
-    ("baton-planner", &["baton-model"]),
+    ("baton-engine", &["baton-encoding", "baton-model", "baton-status"]),
+    ("baton-planner", &["baton-model", "baton-status"]),
     ("baton-log", &["baton-proto"]),
     (
         "baton-coordinator",
@@ -36,17 +35,42 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
             "baton-planner",
             "baton-platform",
             "baton-proto",
+            "baton-status",
             "baton-web",
             "baton-wire",
         ],
     ),
     ("baton-agent-engine", &["baton-model"]),
-    ("baton-agent-actions", &["baton-encoding", "baton-model", "baton-platform"]),
+    ("baton-agent-host", &["baton-encoding", "baton-model", "baton-platform"]),
+    ("baton-agent-files", &["baton-agent-host", "baton-encoding", "baton-model", "baton-platform"]),
+    (
+        "baton-agent-postgresql",
+        &["baton-agent-files", "baton-agent-host", "baton-encoding", "baton-model", "baton-platform"],
+    ),
+    ("baton-agent-sqlserver", &["baton-agent-host", "baton-encoding", "baton-model", "baton-platform"]),
+    ("baton-agent-mysql", &["baton-agent-host", "baton-encoding", "baton-model", "baton-platform"]),
+    (
+        "baton-agent-actions",
+        &[
+            "baton-agent-files",
+            "baton-agent-host",
+            "baton-agent-mysql",
+            "baton-agent-postgresql",
+            "baton-agent-sqlserver",
+            "baton-encoding",
+            "baton-model",
+            "baton-platform",
+        ],
+    ),
     (
         "baton-agent",
         &[
             "baton-agent-actions",
             "baton-agent-engine",
+            "baton-agent-host",
+            "baton-agent-mysql",
+            "baton-agent-postgresql",
+            "baton-agent-sqlserver",
             "baton-encoding",
             "baton-model",
             "baton-platform",
@@ -55,7 +79,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
             "baton-wire",
         ],
     ),
-    ("baton-console", &["baton-encoding", "baton-model", "baton-platform", "baton-proto"]),
+    ("baton-console", &["baton-encoding", "baton-model", "baton-platform", "baton-proto", "baton-status"]),
     (
         "baton-cli",
         &[
@@ -65,6 +89,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
             "baton-planner",
             "baton-platform",
             "baton-proto",
+            "baton-status",
             "baton-wire",
         ],
     ),
@@ -72,8 +97,15 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
 
 /// Crates with pure decision logic. They must not block, use the network, generate random numbers, or read a clock or
 /// disk.
-const PURE_CRATES: [&str; 6] =
-    ["baton-encoding", "baton-errors", "baton-model", "baton-engine", "baton-planner", "baton-agent-engine"];
+const PURE_CRATES: [&str; 7] = [
+    "baton-encoding",
+    "baton-errors",
+    "baton-model",
+    "baton-status",
+    "baton-engine",
+    "baton-planner",
+    "baton-agent-engine",
+];
 const EFFECTFUL: [&str; 11] =
     ["futures", "jiff", "libc", "openraft", "rand", "redb", "rustix", "tiberius", "tokio", "tokio-postgres", "tonic"];
 /// The model crate may depend on `jiff`, because it uses it only for time zones and never reads the clock.
@@ -150,9 +182,7 @@ fn crate_dependencies_follow_allowed_layering() {
     let product = packages.iter().filter(|package| !package.is_for_tests());
     let stands_on = |package: &WorkspacePackage| {
         let mut ours = package.dependencies("[dependencies]");
-        ours.retain(|dependency| {
-            dependency.starts_with("baton-") && !["baton-errors", "baton-macros"].contains(dependency)
-        });
+        ours.retain(|dependency| dependency.starts_with("baton-") && *dependency != "baton-errors");
         ours.sort_unstable();
         (package.name().to_owned(), ours.join(" "))
     };

@@ -3,16 +3,14 @@
 //! The host counts as unreachable only after all its addresses were tried. A DNS failure is reported separately,
 //! because it does not show whether the service is running.
 
-use std::collections::BTreeSet;
-use std::io;
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::{collections::BTreeSet, io, net::SocketAddr, time::Duration};
 
-use baton_macros::async_trait;
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
+use async_trait::async_trait;
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tokio::{
+    net::{TcpStream, lookup_host},
+    time::timeout,
+};
 
 /// The delay before the next address is tried in parallel, as recommended by RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);

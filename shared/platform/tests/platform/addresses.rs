@@ -1,13 +1,14 @@
 //! Tests for host names with several addresses, using real loopback sockets.
 
-use std::io;
-use std::net::SocketAddr;
+use std::{io, net::SocketAddr};
 
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_platform::dial::{DialError, HostResolver, connect, reach};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::{
+    net::{TcpListener, TcpSocket, TcpStream},
+    task::JoinSet,
+    time::timeout,
+};
 
 use crate::installation::DEADLINE;
 

@@ -247,7 +247,7 @@ struct FakeSigningCoordinator {
     request_count: Mutex<usize>,
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl Certificates for FakeSigningCoordinator {
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskReply>, Status> {
         let request = request.into_inner().request.unwrap_or_default();

@@ -1,21 +1,29 @@
 //! Tests the accept loop with misbehaving clients and with an in-memory network.
 
-use std::io;
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
-use baton_macros::async_trait;
-use baton_platform::address::HostPort;
-use baton_platform::dial::{BoxedByteStream, Dialer, TcpDialer};
-use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
-use baton_platform::tls::{ConnectOptions, IncomingTlsConnections, MtlsConnector, TlsAcceptOptions};
+use async_trait::async_trait;
+use baton_platform::{
+    address::HostPort,
+    dial::{BoxedByteStream, Dialer, TcpDialer},
+    listen::{ConnectionListener, TcpConnectionListener},
+    tls::{ConnectOptions, IncomingTlsConnections, MtlsConnector, TlsAcceptOptions},
+};
 use futures::StreamExt;
-use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::{
+    io::AsyncReadExt,
+    net::{TcpListener, TcpStream},
+    sync::mpsc,
+    time::{Instant, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::installation::*;

@@ -165,7 +165,7 @@ fn host_invited_during_rotation_trusts_both_cas() {
 /// A fake coordinator that signs with the new CA and relays the rotation record.
 struct FakeRotationCoordinator(Arc<CaRotationFixture>);
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl Certificates for FakeRotationCoordinator {
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskReply>, Status> {
         let succession = self.0.rotation.lock().unwrap().to_json().into();

@@ -2,13 +2,14 @@
 
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
-use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction, bind},
-    host::HostServiceEnvironment,
+use async_trait::async_trait;
+use baton_agent_actions::bind;
+use baton_agent_host::{
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction},
     policy::{Policy, policy_requirements},
     secrets::{Secret, SecretProvider},
+    system::HostServiceEnvironment,
 };
-use baton_macros::async_trait;
 use baton_model::{
     action::Action,
     outcome::{DryRunObservation, Fault},

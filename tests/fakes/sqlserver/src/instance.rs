@@ -316,7 +316,7 @@ fn state_error_message(error: &SimulationStateError) -> SqlServerMessage {
     }
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl SqlBackend for SimulatedSqlServerProcess {
     fn name(&self) -> &str {
         &self.name

@@ -152,7 +152,7 @@ pub enum SqlResponsePart {
 }
 
 /// The interface through which the TDS protocol layer calls the simulated SQL engine.
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 pub trait SqlBackend: Send + Sync + 'static {
     /// The instance name, as returned by `@@SERVERNAME`.
     fn name(&self) -> &str;

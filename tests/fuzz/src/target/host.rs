@@ -4,16 +4,14 @@
 use std::sync::Arc;
 
 use baton_agent::{
-    action::{
-        file::{escapes, properties::PropertiesDocument, structured::StructuredFileEdit},
-        mssql::chain::SqlServerLsn,
-        powershell::reply::PowershellReply,
-    },
+    action::powershell::reply::PowershellReply,
     secrets::{
         Secret,
         redaction::{RedactingStream, SecretRedactor},
     },
 };
+use baton_agent_files::{escapes, properties::PropertiesDocument, structured::StructuredFileEdit};
+use baton_agent_sqlserver::chain::SqlServerLsn;
 use baton_model::{
     action::Action,
     data_loss::{DataLossEstimate, FailoverHosts, GroupSamples, HostSamples, TimestampedHostSample, limit_sample_size},
@@ -134,7 +132,7 @@ fn reply(case: &[u8]) -> u64 {
     combine_shapes([
         output.len().min(4) as u64,
         shape(&format!("{:?}", reply.map(|reply| (reply.errors.is_empty(), reply.result.is_ok())))),
-        u64::from(baton_agent::host::sqlserver::browser::parse_response(case, "RTC").is_ok()),
+        u64::from(baton_agent_sqlserver::client::browser::parse_response(case, "RTC").is_ok()),
     ])
 }
 
@@ -166,7 +164,7 @@ fn action(case: &[u8]) -> u64 {
         // Work out what the host's policy must allow for this action before binding the action. The real agent uses the
         // same order.
         let needs = baton_agent::policy::policy_requirements(action);
-        combine_shapes([shape(&format!("{needs:?}")), shape_of(baton_agent::action::bind(action).map(drop))])
+        combine_shapes([shape(&format!("{needs:?}")), shape_of(baton_agent::bind(action).map(drop))])
     });
     combine_shapes([shape_of(action.map(drop)), bound.unwrap_or_default()])
 }

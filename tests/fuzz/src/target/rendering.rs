@@ -2,10 +2,8 @@
 //! control the operator's terminal.
 
 use baton_cli::output::{lost_rows, plan, run, style::OutputStyle};
-use baton_model::{
-    plan::ExecutionPlan,
-    view::{PlanView, RunView},
-};
+use baton_model::plan::ExecutionPlan;
+use baton_status::view::{PlanView, RunView};
 use serde_json::json;
 
 use super::{FuzzTarget, combine_shapes, shape, shape_of, text};

@@ -34,15 +34,10 @@ fn statements() -> Vec<Vec<u8>> {
         "SELECT ", "ALTER ", "BACKUP ", "RESTORE ", "EXEC ", "CREATE ", "INSERT ", "DROP ", "DECLARE ", "KILL ",
         "UPDATE ", "DELETE ", "SET ", "USE ", "BEGIN", "WAITFOR", "PRINT ", "IF ",
     ];
-    [
-        "agent/actions/src/action/mssql",
-        "agent/actions/src/host",
-        "tests/fakes/sqlserver/tests",
-        "tests/fakes/sqlserver/src",
-    ]
-    .iter()
-    .flat_map(|directory| literals(directory, WORDS))
-    .collect()
+    ["agent/sqlserver/src", "agent/host/src/system", "tests/fakes/sqlserver/tests", "tests/fakes/sqlserver/src"]
+        .iter()
+        .flat_map(|directory| literals(directory, WORDS))
+        .collect()
 }
 
 fn read(case: &[u8]) -> u64 {

@@ -9,6 +9,7 @@ use baton_engine::{
         Proposal, ProposalResult, TaskSelector,
     },
     due::{self, PendingLeaseExpiryWait},
+    lease,
     level::FeatureLevel,
     state::{AuditTrailHead, Group, ReplicatedState},
 };
@@ -218,7 +219,7 @@ impl LeaseModelCommittedState {
 
     /// Returns the longest time for which a lease may stay valid after a renewal.
     pub fn max_lease_validity(&self) -> TimeSpan {
-        assign::max_lease_validity(&self.0.groups[&group_name()]).expect("the group has a lease")
+        lease::max_lease_validity(&self.0.groups[&group_name()]).expect("the group has a lease")
     }
 }
 

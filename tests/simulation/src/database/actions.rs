@@ -3,13 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use async_trait::async_trait;
 use baton_agent::{
-    action::{self, ActionContext, ActionFailure, ActionSuccess, HostAction},
-    host::HostSimulator,
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     probe::ProbeResult,
     runner::ActionFactory,
+    system::HostSimulator,
 };
-use baton_macros::async_trait;
 use baton_model::{
     action::{
         Action,
@@ -43,7 +43,11 @@ struct DatabaseAction {
 impl DatabaseHost {
     pub fn bind(self) -> ActionFactory {
         Arc::new(move |action| {
-            Ok(Box::new(DatabaseAction { host: self.clone(), action: action.clone(), real: action::bind(action)? }))
+            Ok(Box::new(DatabaseAction {
+                host: self.clone(),
+                action: action.clone(),
+                real: baton_agent::bind(action)?,
+            }))
         })
     }
 }

@@ -2,7 +2,7 @@
 //! unconfirmed. A state is outdated if the group's hosts have already acted on a later epoch or a later runbook run.
 
 use baton_engine::state::ReplicatedState;
-use baton_model::view::GroupView;
+use baton_status::view::GroupView;
 
 use super::InvariantViolation;
 

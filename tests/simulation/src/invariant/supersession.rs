@@ -5,7 +5,7 @@
 //! group with a lease, the old primary's hosts are fenced by that lease, which [`super::exclusive`] checks.
 
 use baton_engine::{
-    assign::lease_holders,
+    lease::lease_holders,
     state::{ReplicatedState, Run, TaskStatus},
 };
 use baton_model::ids::HostName;

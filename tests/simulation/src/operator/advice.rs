@@ -1,12 +1,12 @@
 //! An operator who knows nothing but what status recommends.
 
 use baton_cli::{failure::CliError, files::load_files};
-use baton_model::{
+use baton_proto::v1::{ActRequest, PlanRequest, SourceFile, StartRequest};
+use baton_status::{
     alert::{AlertSeverity, group_alerts},
     forecast::LossScope,
     view::{GroupView, PlanView},
 };
-use baton_proto::v1::{ActRequest, PlanRequest, SourceFile, StartRequest};
 
 use super::{OperatorRequestRecord, SimulatedOperator};
 use crate::plan::outage::GROUP;

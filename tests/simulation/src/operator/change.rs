@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use baton_cli::failure::CliError;
-use baton_model::view::{ClusterView, GroupView, MembershipChangeView, SystemStatusView};
 use baton_proto::v1::{ActRequest, ClusterRequest};
+use baton_status::view::{ClusterView, GroupView, MembershipChangeView, SystemStatusView};
 use tokio::time::{Instant, sleep};
 
 use super::SimulatedOperator;

@@ -1,12 +1,10 @@
 //! The operator's commands for a site move. The operator never skips a step and never uses `baton override`.
 
 use baton_cli::{client::CoordinatorClient, exit::CliExitStatus, failure::CliError};
-use baton_model::{
-    ids::{RunId, SiteMoveId},
-    view::{GateKind, RunPhaseView, SiteMovePhase, SiteMoveView, SitePlanView},
-};
+use baton_model::ids::{RunId, SiteMoveId};
 use baton_platform::random::RandomSource;
 use baton_proto::v1::{ActRequest, SiteGroupOptions, SitePlanRequest};
+use baton_status::view::{GateKind, RunPhaseView, SiteMovePhase, SiteMoveView, SitePlanView};
 use serde::{Deserialize, Serialize};
 
 use super::{OperatorRequestLog, SimulatedOperator};

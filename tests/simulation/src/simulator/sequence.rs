@@ -8,7 +8,7 @@ use std::{
 };
 
 use baton_engine::state::ReplicatedState;
-use baton_model::view::SystemStatusView;
+use baton_status::view::SystemStatusView;
 
 use super::Simulator;
 use crate::{

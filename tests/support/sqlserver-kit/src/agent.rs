@@ -3,13 +3,14 @@
 use std::{cell::Cell, collections::BTreeMap, path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, bind},
-    host::HostServiceEnvironment,
+use async_trait::async_trait;
+use baton_agent_actions::bind;
+use baton_agent_host::{
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
     policy::Policy,
     secrets::{Secret, SecretProvider},
+    system::HostServiceEnvironment,
 };
-use baton_macros::async_trait;
 use baton_model::{
     action::Action,
     ids::{HostName, StepId, TaskId},

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use baton_agent_postgresql::{
+    pg::CommitTester,
+    postmaster::{LocalPgServer, LocalPgServerStatus},
+};
 use baton_model::{
     action::{ActionSpec, Capability, pg::PgServer},
     assignment::{ComponentHealth, HostRole, ProbeEvidence},
@@ -10,14 +14,7 @@ use baton_model::{
 };
 
 use super::{ComponentRunningState, ComponentSupervisor, RETRY_MAX};
-use crate::{
-    action::pg::CommitTester,
-    assignments::server_of,
-    host::postmaster::{LocalPgServer, LocalPgServerStatus},
-    host_state::RequiredComponentStop,
-    probe::ProbeResult,
-    runner::ActionRunner,
-};
+use crate::{assignments::server_of, host_state::RequiredComponentStop, probe::ProbeResult, runner::ActionRunner};
 
 /// As long as the product's own probe waits for a hung server.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use baton_agent_mysql as mysql;
+use baton_agent_postgresql::postmaster::{LocalPgServer, PgServerMode};
 use baton_model::{
     assignment::AssignedComponent,
     group::ComponentProbe,
@@ -15,16 +17,12 @@ use baton_model::{
 
 use super::{ComponentSupervisor, EXPIRED_LEASE_CHECK_TIMEOUT};
 use crate::{
-    action::{HostAction, mysql, process::AMBIGUOUS_PROCESS_REMEDY, wait::http::ParsedHttpUrl},
+    action::{HostAction, process::AMBIGUOUS_PROCESS_REMEDY, wait::http::ParsedHttpUrl},
     assignments::{ComponentHostResources, may_serve_stopped, mysql_server_of, server_of},
     fencing::stray_processes,
-    host::{
-        addresses,
-        postmaster::{LocalPgServer, PgServerMode},
-        processes::ProcessInfo,
-    },
     host_state::ComponentKey,
     probe::ProbeResult,
+    system::{addresses, processes::ProcessInfo},
 };
 
 /// Timeout for the health probe when it is used to verify that a component reported as stopped is really down.

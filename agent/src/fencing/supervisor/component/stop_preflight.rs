@@ -17,7 +17,7 @@ use baton_model::{
 };
 
 use super::ComponentSupervisor;
-use crate::{host::blocking::run_blocking_call, policy::Policy, probe::HealthProbe};
+use crate::{policy::Policy, probe::HealthProbe, system::blocking::run_blocking_call};
 
 /// How long a passed preflight check is cached, unless the policy changes.
 const CACHE_TTL_MS: u64 = 60_000;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use baton_macros::async_trait;
+use async_trait::async_trait;
 use baton_model::{
     assignment::{HostRole, RoleAssignment, StopAction},
     fence::LeaderTerm,
@@ -22,10 +22,10 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess},
-    host::{HostServiceEnvironment, HostSimulator},
     ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     policy::Policy,
     secrets::SecretStore,
+    system::{HostServiceEnvironment, HostSimulator},
     test_support::{DummyServerProcess, exclusive_component},
 };
 

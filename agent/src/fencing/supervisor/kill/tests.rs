@@ -8,9 +8,9 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::{
     action::ActionContextOptions,
-    host::HostServiceEnvironment,
     policy::Policy,
     secrets::SecretStore,
+    system::HostServiceEnvironment,
     test_support::{DummyServerProcess, exclusive_component},
 };
 

@@ -8,8 +8,8 @@ use std::{
 use baton_model::{
     ids::HostName,
     time::{Moment, TimeSpan},
-    view::{StepDisplayState, StepView, TaskDisplayState, TaskView},
 };
+use baton_status::view::{StepDisplayState, StepView, TaskDisplayState, TaskView};
 
 use crate::{
     diagram::axis::Interval,

@@ -3,11 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_encoding::join_truncated;
-use baton_model::{
-    assignment::ComponentHealth,
-    ids::HostName,
-    view::{ClientEndpointKind, ClientEndpointView, GroupView, HostView},
-};
+use baton_model::{assignment::ComponentHealth, ids::HostName};
+use baton_status::view::{ClientEndpointKind, ClientEndpointView, GroupView, HostView};
 
 use crate::{
     format, health,

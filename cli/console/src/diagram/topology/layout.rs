@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use baton_model::view::{GroupView, MemberView};
+use baton_status::view::{GroupView, MemberView};
 
 use super::clients::{ClientNode, ClientTiers};
 use crate::{

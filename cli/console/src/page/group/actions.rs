@@ -1,15 +1,12 @@
 //! The forms of the group page. Those of runbooks lead to a plan, and change nothing.
 
-use baton_model::{
-    forecast::{DataLoss, ForecastOutcome, LossScope, Recovery},
-    ids::RunId,
-    plan::RunbookKind,
-    readiness::RunbookReadiness,
-    runbook::ADOPT,
-    view::{AutoFailoverMode, GroupView, RunbookView},
-};
+use baton_model::{ids::RunId, plan::RunbookKind, readiness::RunbookReadiness, runbook::ADOPT};
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::PlanRequest;
+use baton_status::{
+    forecast::{DataLoss, ForecastOutcome, LossScope, Recovery},
+    view::{AutoFailoverMode, GroupView, RunbookView},
+};
 use maud::{Html, html};
 
 use crate::{

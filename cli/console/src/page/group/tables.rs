@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use baton_model::view::{GroupView, MemberView};
+use baton_status::view::{GroupView, MemberView};
 use maud::{Html, html};
 
 use crate::{

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use baton_model::{
+use baton_model::replication::ReplicationState;
+use baton_status::{
     alert::Alert,
-    replication::ReplicationState,
     view::{GroupView, MemberView, SystemStatusView},
 };
 use maud::{Html, html};

@@ -1,9 +1,7 @@
 //! Lays out the steps of a plan.
 
-use baton_model::{
-    plan::StepOperation,
-    view::{PlanStepText, PlanView, TextColor},
-};
+use baton_model::plan::StepOperation;
+use baton_status::view::{PlanStepText, PlanView, TextColor};
 use maud::{Html, html};
 
 use crate::{page::widgets, status::Status};

@@ -1,9 +1,7 @@
 //! The timeline of an automatic failover: the failure, the failover, and the runs that healed the group afterwards.
 
-use baton_model::{
-    time::{Moment, TimeSpan, display},
-    view::{GroupView, RunPhaseView, RunSummary, RunView},
-};
+use baton_model::time::{Moment, TimeSpan, display};
+use baton_status::view::{GroupView, RunPhaseView, RunSummary, RunView};
 use jiff::tz::TimeZone;
 use maud::{Html, html};
 

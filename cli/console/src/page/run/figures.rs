@@ -3,8 +3,8 @@
 use baton_model::{
     ended_run,
     time::{TimeSpan, display},
-    view::StepDisplayState,
 };
+use baton_status::view::StepDisplayState;
 use jiff::tz::TimeZone;
 use maud::{Html, html};
 

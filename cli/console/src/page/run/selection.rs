@@ -2,12 +2,10 @@
 
 use std::cmp::Reverse;
 
-use baton_model::{
-    outcome::Fault,
-    view::{
-        RunPhaseView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView, UNKNOWN_OUTCOME_ADVICE,
-        describe_stdin,
-    },
+use baton_model::outcome::Fault;
+use baton_status::view::{
+    RunPhaseView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView, UNKNOWN_OUTCOME_ADVICE,
+    describe_stdin,
 };
 use maud::{Html, html};
 

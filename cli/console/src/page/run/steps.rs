@@ -1,7 +1,7 @@
 //! The steps of a run as a list, divided at the role transfer.
 
 use baton_encoding::join_truncated;
-use baton_model::view::{StepDisplayState, StepView};
+use baton_status::view::{StepDisplayState, StepView};
 use maud::{Html, html};
 
 use crate::{

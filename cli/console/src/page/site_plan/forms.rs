@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use baton_model::view::{GroupView, site_move_kind};
 use baton_platform::identity::OperatorRole;
+use baton_status::view::{GroupView, site_move_kind};
 use maud::{Html, html};
 
 use super::SitePlanPage;

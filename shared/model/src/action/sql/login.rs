@@ -1,7 +1,7 @@
 //! Checks that a connection's login and instance settings fit together.
 
 use super::{Connection, DatabaseKind, SqlAuthentication};
-use crate::action::InvalidActionParams;
+use crate::{action::InvalidActionParams, outcome::Fault};
 
 /// SQL Server Setup accepts no longer instance name.
 const INSTANCE_NAME_CHARS_MAX: usize = 16;
@@ -11,6 +11,15 @@ impl Connection {
     pub fn find_invalid_login(&self) -> Option<InvalidActionParams> {
         let (problem, remedy) = self.find_invalid_account().or_else(|| self.find_invalid_instance())?;
         Some((format!("the connection to {} {problem}", self.host), remedy))
+    }
+
+    pub fn check_login(&self) -> Result<(), Fault> {
+        match self.find_invalid_login() {
+            Some((message, remedy)) => {
+                Err(Fault::new(btn::MSSQL_INVALID_LOGIN, message, format!("In the connection, {remedy}.")))
+            }
+            None => Ok(()),
+        }
     }
 
     fn find_invalid_account(&self) -> Option<InvalidActionParams> {

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::crashes::PgCrashHistory;
 use crate::{
-    open_enum::open_enum,
+    open_enum,
     replication::{ReplicaState, ReplicationPosition},
 };
 

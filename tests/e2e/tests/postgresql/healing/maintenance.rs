@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{postgresql::NAME, processes::TestChildProcess};
-use baton_model::view::RunView;
+use baton_status::view::RunView;
 use baton_test_kit::poll::poll_until;
 use rustix::process::Signal;
 

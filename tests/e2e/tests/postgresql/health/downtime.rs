@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use baton_lab::postgresql::PostgresWriteClients;
-use baton_model::view::RunView;
+use baton_status::view::RunView;
 use baton_test_kit::poll::poll_until;
 
 use super::{TIMEOUT, with_cluster};

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use baton_model::view::{RunPhaseView, SiteMoveView};
+use baton_status::view::{RunPhaseView, SiteMoveView};
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 

@@ -18,7 +18,7 @@ fn supervisor_with_scripts(
         component.supervisor(part, serde_json::from_value(probe).expect("a probe"));
     supervisor.watched.stop = Some(StopAction { action: "exec.run".to_owned(), params: stop });
     supervisor.performer.host.simulator = None;
-    supervisor.performer.bind = Arc::new(crate::action::bind);
+    supervisor.performer.bind = Arc::new(crate::bind);
     (supervisor, host_state, duty)
 }
 
@@ -68,7 +68,7 @@ async fn probe_timeout_does_not_prove_that_stop_command_worked() {
     let stop_params = json!({ "argv": ["/bin/sh", "-c", "exit 1"], "exit_codes": [0, 1], "repeatable": true });
     supervisor.watched.stop = Some(StopAction { action: "exec.run".to_owned(), params: stop_params });
     supervisor.watched.timeout = TimeSpan(50);
-    supervisor.performer.bind = Arc::new(crate::action::bind);
+    supervisor.performer.bind = Arc::new(crate::bind);
     let ComponentSupervisorAction::Stop(stopping) = duty else {
         panic!("a primary that is being demoted must stop the component")
     };

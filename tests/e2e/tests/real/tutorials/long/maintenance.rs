@@ -10,7 +10,8 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use baton_lab::{namespaces::network, virtual_host};
-use baton_model::{outage::Outage, view::RunView};
+use baton_model::outage::Outage;
+use baton_status::view::RunView;
 use baton_system_tests::code_blocks::{ManualCodeBlock, read_code_blocks};
 use baton_test_kit::poll::poll_until;
 use tokio_postgres::NoTls;

@@ -154,7 +154,7 @@ pub fn types() -> Vec<(ResultSetColumn, SqlValue)> {
     ]
 }
 
-#[baton_macros::async_trait]
+#[async_trait::async_trait]
 impl SqlBackend for StubSqlEngine {
     fn name(&self) -> &str {
         "TOY"

@@ -1,0 +1,587 @@
+//! The status view of a group: its members, hosts and components, and any restrictions on role transfers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_model::{
+    assignment::{ComponentHealth, EmergencyHost},
+    author::ChangeAuthor,
+    digest::Digest,
+    ended_run::RunResultCounts,
+    group::RecoveryObjective,
+    host_resources::HostResources,
+    ids::{ComponentName, Epoch, GroupName, HostName, HostRole, MemberName, RunId, RunbookName, SampleName},
+    outage::Outage,
+    plan::RunbookKind,
+    readiness::RunbookReadiness,
+    replication::MemberReplicationStatus,
+    runbook::RunbookInput,
+    time::{Moment, TimeSpan},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    AutoFailoverMode, ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, MemberStanding, RepairView,
+    RunSummary, StaleStateView,
+};
+use crate::{
+    alert::Alert,
+    config_drift::ConfigDrift,
+    forecast::{ForecastOutcome, LossForecast, LossScope},
+    verdict::GroupVerdict,
+};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GroupView {
+    pub name: GroupName,
+    pub description: String,
+    /// The product whose runbooks the group uses, from the group file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub product: Option<String>,
+    pub primary: MemberName,
+    pub epoch: Epoch,
+    pub primary_since: Moment,
+    pub revision: u64,
+    pub members: Vec<MemberView>,
+    /// Hosts that the whole group shares and that belong to no single member, by host role.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: BTreeMap<HostRole, Vec<HostView>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_run: Option<RunSummary>,
+    /// The group's last run, if it was aborted and left partial changes that have not been resolved yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<RunSummary>,
+    /// The last run that was rolled back automatically. Cleared when a later run succeeds, or when an operator
+    /// acknowledges the rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<RollbackRecord>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_hosts: Vec<SkippedHostView>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owed: Option<OwedStepsView>,
+    /// The time at which monitoring found that synchronous replication was off, although a run had turned it on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub synchronous_off_since: Option<Moment>,
+    /// The synchronous standby set, if the group has a `replication` section.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<GroupReplicationView>,
+    /// The group's repairs, highest priority first. Empty unless the automatic mode is `on`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repairs: Vec<RepairView>,
+    pub runbooks: Vec<RunbookView>,
+    /// The [`Digest::of_text`] of each stored runbook, by which the CLI recognizes copies that are known to be unsafe.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub runbook_digests: BTreeMap<RunbookName, Digest>,
+    /// Absent if the group uses no built-in product, or if the coordinator is too old to report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expansion: Option<ExpansionStamp>,
+    /// Conditions that restrict a switchover or failover, such as an old primary that has not rejoined or a failover
+    /// that no operator has reviewed. Empty for a healthy group.
+    pub limits: Vec<String>,
+    /// Problems that do not block a switchover or failover. For example, the replication status is outdated, automatic
+    /// failover has no fencing, or automatic failover could not run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Components that must run only on the primary but are running on another member (split brain). This is the
+    /// group's most severe problem.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dual_active: Vec<String>,
+    /// The hosts whose power device said "off" while they responded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wrong_power_devices: Vec<HostName>,
+    /// Set if there is a second primary, or if the primary was changed outside Baton. It is set only after two
+    /// consecutive replication checks have shown this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drift: Option<UnexpectedPrimaryView>,
+    /// The time of the coordinator cluster's disaster recovery, if the group's primary has not been confirmed since
+    /// then. The group is blocked until an operator confirms which member is primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unsettled: Option<Moment>,
+    /// Evidence from a host that the coordinators' record of this group is outdated. While this is set, the recorded
+    /// primary is treated as unconfirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disputed: Option<String>,
+    /// The hosts under emergency control.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub emergency: BTreeMap<HostName, EmergencyHost>,
+    /// See [`super::ClusterView::recovery_obstacle`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_obstacle: Option<super::RecoveryObstacle>,
+    /// Set if this is the last known state of a coordinator without a quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale: Option<StaleStateView>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub components: Vec<ComponentView>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<LeaseView>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub automatic: Option<AutoFailoverView>,
+    /// Corrective actions that agents took without being instructed by a coordinator, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<AgentInterventionView>,
+    /// Operator actions on the group other than runs, with their reasons, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub record: Vec<ChangeHistoryEntry>,
+    /// Hosts whose configuration has drifted from the primary's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alike: Vec<ConfigDriftView>,
+    /// The group's recovery objectives (RTO and RPO).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objective: Option<RecoveryObjective>,
+    /// The last measured downtime of a role transfer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+    /// The last automatic failover that has moved the role and ended, while its run is kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failover: Option<super::AutomaticFailoverView>,
+    /// When the next drill is due, if the objective sets a drill interval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drill_due: Option<Moment>,
+    /// The group's rehearsals and drills. An unfinished rehearsal is here and not in `open_run`, because it delays
+    /// nothing.
+    #[serde(default, skip_serializing_if = "super::FailoverTestsView::is_empty")]
+    pub tests: super::FailoverTestsView,
+    /// A pending or missed scheduled run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub booking: Option<ScheduledRunView>,
+    /// The number of past runs with each outcome, by runbook.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ends: BTreeMap<RunbookName, RunResultCounts>,
+    /// The group's alerts. Only set when a single group is requested; otherwise they are in [`super::SystemStatusView`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub matters: Vec<Alert>,
+    /// The coordinator's time when this view was generated.
+    #[serde(default)]
+    pub now: Moment,
+    /// The component whose health means that the service is up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served_by: Option<ComponentName>,
+    /// The endpoints through which clients reach the primary, in that order. Only set for a single group.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<ClientEndpointView>,
+    /// What would happen if the primary's server, host or site were lost now. Empty while a run moves the role,
+    /// unless the primary or its host is down and that run has halted or is in a hook.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forecast: Vec<LossForecast>,
+    /// [`GroupVerdict::of`] this view, for scripts. Older coordinators do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<GroupVerdict>,
+}
+
+/// What a group file was expanded with. The CLI compares it with what it would use now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpansionStamp {
+    /// The revision of each built-in product, by `NAME@VERSION`. A fix within a version raises it.
+    pub product_revisions: BTreeMap<String, u32>,
+}
+
+impl GroupView {
+    /// The runbook that replaces a lost primary.
+    pub fn failover_runbook(&self) -> Option<&RunbookView> {
+        let failovers = self.runbooks.iter().filter(|runbook| runbook.transfers && runbook.kind == RunbookKind::Forced);
+        failovers.min_by_key(|runbook| runbook.name.as_str() != "failover")
+    }
+
+    pub fn forecast_for(&self, loss: LossScope) -> Option<&ForecastOutcome> {
+        self.forecast.iter().find(|forecast| forecast.loss == loss).map(|forecast| &forecast.outcome)
+    }
+
+    /// Returns each host of the group once, including shared hosts that belong to no member.
+    pub fn hosts(&self) -> BTreeMap<&HostName, &HostView> {
+        let of_members = self.members.iter().flat_map(|member| &member.hosts);
+        of_members.chain(self.roles.values().flatten()).map(|host| (&host.name, host)).collect()
+    }
+}
+
+/// A scheduled run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduledRunView {
+    pub group: GroupName,
+    pub runbook: RunbookName,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<MemberName>,
+    pub at: Moment,
+    pub by: ChangeAuthor,
+    /// The run is a drill.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drill: bool,
+    /// Why the run missed its start time. It will not be started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed: Option<String>,
+}
+
+/// A member other than the recorded primary reports that it is primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnexpectedPrimaryView {
+    pub member: MemberName,
+    pub since: Moment,
+    /// Whether it is unclear which member is the real primary. Either both members claim to be primary, or it is
+    /// unknown which has newer data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub both: bool,
+    /// A description of the role that each member reports for itself.
+    pub says: String,
+}
+
+/// A component on one host, as its agent last reported it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComponentView {
+    pub component: ComponentName,
+    pub host: HostName,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<MemberName>,
+    pub exclusive: bool,
+    /// Whether the component is a virtual IP.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtual_ip: bool,
+    /// Set if clients reach the primary through the component: the runbook that restores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<RunbookName>,
+    /// Whether the service is down while the component has failed on all of the primary's hosts. Default: `exclusive`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serves_clients: Option<bool>,
+    /// Whether the runbook of the route can put the reported failure right.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repairable: bool,
+    /// The probe fails, and has not passed on this host since it was defined. It starts no failover.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_passed: bool,
+    /// The probe of the database server fails, but the server commits.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub server_commits: bool,
+    /// The longest time that the probes need to detect a failure. Older coordinators do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detection_time: Option<TimeSpan>,
+    /// The component's health, or `None` if the leader has received no report about it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<ComponentHealth>,
+    /// When the health last changed, by the host's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Moment>,
+    /// When the component was last probed, by the host's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<Moment>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub what: String,
+    /// Why the component is expected to be down, if it is. No alert is raised for it in that case.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_down: Option<ExpectedDowntimeReason>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExpectedDowntimeReason {
+    /// The component's `alert_when` condition in the group file is false.
+    Configured,
+    /// The run in progress has stopped the component, or has not started it yet.
+    ByRun,
+}
+
+/// A run that was rolled back automatically after a failed step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RollbackRecord {
+    pub run: RunId,
+    pub runbook: RunbookName,
+    pub at: Moment,
+    /// The step failure that caused the rollback.
+    pub cause: String,
+}
+
+/// The steps that failed, or were not reached, after the primary role had moved.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwedStepsView {
+    pub run: RunId,
+    pub since: Moment,
+    /// Why the latest attempt ended.
+    pub cause: String,
+    /// The names of the steps.
+    pub steps: Vec<String>,
+    /// Whether a repair retries the steps.
+    pub is_retried: bool,
+    /// Whether a step overwrites data, so that `catch-up` needs `--accept-data-loss`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overwrites_data: bool,
+}
+
+/// A host on which a run skipped steps because it was unreachable.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkippedHostView {
+    pub host: HostName,
+    pub run: RunId,
+    pub since: Moment,
+    /// The names of the steps that were skipped on the host.
+    pub steps: Vec<String>,
+    /// Whether that run moved the primary role.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub transferred: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseView {
+    pub lasts: TimeSpan,
+    pub stop_within: TimeSpan,
+    /// The time left on the lease of each host in the primary member, as last reported by the host's agent. `None` if
+    /// the host has no lease or is unreachable.
+    pub holders: BTreeMap<HostName, Option<TimeSpan>>,
+}
+
+/// The automatic failover status of a group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AutoFailoverView {
+    pub mode: AutoFailoverMode,
+    /// A description of the failover policy: why failover is manual only, or which runbook starts automatically and
+    /// when.
+    pub what: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<ChangeAuthor>,
+    /// Whether the pause is that of a planned stop, which ends when a primary accepts writes again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub group_stopped: bool,
+    /// Set if automatic failover is disabled because one has already happened. It stays disabled until a failback, or
+    /// until an operator runs `baton auto rearm`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limited: Option<FailoverDisarmedView>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub judged: Vec<FailoverDecisionView>,
+    /// Why no automatic failover can start although it is on, with the remedy. Only a stored group can be in this state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_consent: Option<String>,
+    /// Components whose failure triggers automatic failover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub watches: Vec<ComponentName>,
+    /// The components in `watches` that trigger a failover on their own, without any other component failing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub watches_any: Vec<ComponentName>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverDisarmedView {
+    pub by: RunId,
+    pub since: Moment,
+    pub why: String,
+    /// Always the string "off". The field is kept only for backward compatibility.
+    pub synchronization: String,
+    /// Whether the primary stayed the same, because the automatic failover run finished without transferring the role.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stayed: bool,
+}
+
+impl FailoverDisarmedView {
+    /// Explains why further automatic failovers are disabled.
+    pub fn describe(&self) -> String {
+        let Self { by, why, .. } = self;
+        let event = match self.stayed {
+            true => "an automatic failover started but did not transfer the role",
+            false => "an automatic failover occurred",
+        };
+        format!("{event} ({by}: {why}); automatic failover is disabled until the group is switched back or re-armed")
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverDecisionView {
+    pub at: Moment,
+    pub what: String,
+}
+
+impl FailoverDecisionView {
+    /// The prefix of the message that is recorded when an automatic failover was needed but could not start.
+    pub const BLOCKED_PREFIX: &str = "should have failed over and could not";
+
+    /// The prefix of the message that is recorded when a repair was due but could not start.
+    pub fn refusal_prefix(repair: &RunbookName, member: &MemberName) -> String {
+        format!("repair {repair} of {member} was not started")
+    }
+
+    /// Whether the decision concerns a repair. Both kinds of decision are stored as text in one list.
+    pub fn is_about_repair(&self) -> bool {
+        self.what.strip_prefix("would have started ").unwrap_or(&self.what).starts_with("repair ")
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgentInterventionView {
+    pub host: HostName,
+    /// When the intervention happened, by the host's clock.
+    pub at: Moment,
+    pub what: String,
+    /// The intervention failed and needs an operator's attention.
+    pub failed: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RunbookView {
+    pub name: RunbookName,
+    pub kind: RunbookKind,
+    pub description: String,
+    /// Whether the runbook transfers the primary role.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub transfers: bool,
+    /// The names of the runbook inputs that have no default value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub asks: Vec<String>,
+    /// The last run of this runbook that transferred the primary role successfully, if it is still in the run history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub practised: Option<LastPrimaryChangeView>,
+    /// Whether the runbook could run now; `None` if not checked yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<RunbookReadinessView>,
+    /// The runbook's inputs. Only set when a single group is requested.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub inputs: BTreeMap<String, RunbookInput>,
+    /// The safety checks that a run can override. Only set when a single group is requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guards: Vec<String>,
+}
+
+/// A run that transferred the primary role successfully.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastPrimaryChangeView {
+    pub run: RunId,
+    /// When the run finished.
+    pub at: Moment,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drill: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+}
+
+/// The latest readiness result of a runbook.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunbookReadinessView {
+    #[serde(flatten)]
+    pub readiness: RunbookReadiness,
+    /// When the result of the runbook's readiness check last changed.
+    pub since: Moment,
+    /// The prechecks that the runbook readiness check skipped, because they pass only during an outage or need an
+    /// operator's confirmation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MemberView {
+    pub name: MemberName,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
+    pub primary: bool,
+    pub standing: MemberStanding,
+    /// Why the member is detached or lost, as stated by the runbook step or the operator.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub because: String,
+    /// When the member became detached or lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Moment>,
+    /// The run that marked the member as detached (no longer a valid standby).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<RunId>,
+    /// The command that brings a detached, lost or broken member back into replication, if one of the group's runbooks can do
+    /// that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub way_back: Option<String>,
+    /// Whether the command in `way_back` uses a runbook that also makes this member primary. If so, the command only
+    /// shows the plan and does not start a run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub way_back_moves: bool,
+    /// Whether the member is replicating from the primary, even though Baton has recorded it as detached (not
+    /// replicating). This happens if an operator restored its replication outside Baton.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows: bool,
+    /// Whether the member is detached because it is out of service for maintenance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
+    /// The member's replication status, or `None` if the group does not monitor its replication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<MemberReplicationStatus>,
+    pub hosts: Vec<HostView>,
+    /// The highest replication lag seen in each minute of the last hour, oldest first. A new leader starts empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lag_history_ms: Vec<Option<u64>>,
+    /// The member's hosts by host role. Only set when a single group is requested.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: BTreeMap<HostRole, Vec<HostName>>,
+}
+
+/// The configuration differences between a host and its counterpart in the primary member. There is one such view per
+/// host for each comparison that the group file defines.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigDriftView {
+    /// The comparison's name in the group file.
+    pub name: SampleName,
+    pub host: HostName,
+    /// The host on the primary that this host is compared with.
+    pub with: HostName,
+    /// When the compared data last changed on either host, as observed by the leader.
+    pub since: Moment,
+    #[serde(flatten)]
+    pub differences: ConfigDrift,
+    /// Why the hosts cannot be compared.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unknown: String,
+    /// The difference is informational and raises no alert.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_told: bool,
+}
+
+impl ConfigDriftView {
+    /// Describes the differences, listing at most `names_max` names of each kind.
+    pub fn describe(&self, names_max: usize) -> String {
+        match self.unknown.is_empty() {
+            true => self.differences.describe(names_max),
+            false => format!("cannot be compared: {}", self.unknown),
+        }
+    }
+}
+
+/// Two running agents that use one host's name, as after its machine was cloned.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DuplicateAgentView {
+    pub since: Moment,
+    /// The addresses from which they connect, as far as they are known. With `is_refused`, only those of the clones.
+    pub addresses: BTreeSet<String>,
+    /// Whether the clones are refused, so that the agent at the host's address keeps its session and its leases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_refused: bool,
+}
+
+/// One row of `baton hosts`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct HostView {
+    pub name: HostName,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    pub groups: Vec<GroupName>,
+    /// Coordinators that are connected to the host's agent.
+    pub reached_by: Vec<String>,
+    /// Coordinators that reported no connection to the host's agent.
+    pub not_reached_by: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// When the agent disconnected from the leader, if it is currently disconnected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub away_since: Option<Moment>,
+    /// When the agent's certificate expires, if the agent is connected and reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_ends: Option<Moment>,
+    /// Why the agent cannot load its identity files. It still uses those that it loaded earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity_error: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duplicate_agent: Option<DuplicateAgentView>,
+    /// Whether the agent is disconnected because its certificate is revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoked: bool,
+    /// Memory and load, if the agent is connected and reports them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub room: Option<HostResources>,
+    /// Whether no step, probe or sample of the group runs on this host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_no_agent: bool,
+}
+
+impl HostView {
+    /// Whether every coordinator that has reported lacks a connection to the agent.
+    pub fn is_unreachable(&self) -> bool {
+        self.reached_by.is_empty() && !self.not_reached_by.is_empty()
+    }
+}
