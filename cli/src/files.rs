@@ -291,7 +291,7 @@ mod tests {
             Some(format!("{file}:{line}:5: BTN-0018 no effect"))
         });
         let warnings: Vec<String> = warnings.chain(["unrelated".to_owned()]).collect();
-        let expected = format!("{}:13:54: BTN-0018 no effect", normalize_path(&path, MAIN_SEPARATOR));
+        let expected = format!("{}:14:54: BTN-0018 no effect", normalize_path(&path, MAIN_SEPARATOR));
         assert_eq!(loaded.locate_formatted(&warnings), [expected, "unrelated".to_owned()]);
     }
 

@@ -54,6 +54,9 @@ pub enum ProposalError {
     /// The entry was committed, but the engine rejected it. Nothing changed.
     #[error("{0}")]
     Refused(Fault),
+    /// Some coordinator could not apply the entry, so nothing was written. A later attempt may succeed.
+    #[error("{0}")]
+    LevelTooLow(Fault),
     #[error("cannot decode the response from the Raft log: {0}")]
     Answer(String),
 }
@@ -163,7 +166,7 @@ impl RaftProposer {
         if needed <= self.level() {
             Ok(())
         } else {
-            Err(ProposalError::Refused(levels.unsupported_level_error(needed)))
+            Err(ProposalError::LevelTooLow(levels.unsupported_level_error(needed)))
         }
     }
 

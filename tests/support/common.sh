@@ -13,9 +13,6 @@ as_root=
 #   null and unaligned pointer checks of ordinary builds.
 test_cargo() { RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__ cargo "$@"; }
 
-# Lets rustc's allocator use huge pages.
-cargo() { MALLOC_CONF=thp:always,metadata_thp:always command cargo "$@"; }
-
 # Cargo never deletes the incremental caches of other versions, features or settings.
 limit_incremental_cache() {
     cache=${CARGO_TARGET_DIR:-target}/debug/incremental

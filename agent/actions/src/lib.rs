@@ -1,5 +1,7 @@
 //! All actions and probes by name, and those that span the crates of several subjects.
 
+// Only its implementations of `BindAction` are used.
+use baton_agent_files as _;
 use baton_agent_host::{
     action::{BindAction as _, HostAction},
     system::supported_actions,
@@ -23,5 +25,5 @@ pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
 
 #[cfg(test)]
 mod test_binder {
-    baton_agent_host::test_binder!(SqlExec, SqlQuery);
+    baton_agent_host::test_binder!(SqlExec, SqlQuery, MssqlAgFailover);
 }

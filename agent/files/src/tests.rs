@@ -484,12 +484,7 @@ async fn sigkill_during_write_leaves_complete_old_or_new_file() {
     for round in 0..40u64 {
         let before = inode();
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args([
-                "--exact",
-                "action::file::tests::child_process_rewrites_file_until_killed",
-                "--ignored",
-                "--nocapture",
-            ])
+            .args(["--exact", "tests::child_process_rewrites_file_until_killed", "--ignored", "--nocapture"])
             .env(CHILD_PATH_VARIABLE, &path)
             .env("TMPDIR", fixture.directory.path())
             .stdout(std::process::Stdio::null())

@@ -63,8 +63,8 @@ pub struct AgentConnection {
     /// in that term. 0 means not confirmed.
     pub confirmed_term: u64,
     pub renewals: Vec<LeaseRenewalMessage>,
-    /// The part of each heartbeat response that confirms the host's role in its groups. `None` imitates an older
-    /// coordinator, which omits that part.
+    /// The part of each heartbeat response that confirms the host's role in its groups. `None` confirms every
+    /// reported group.
     pub confirmation: Option<pb::Confirmation>,
     /// The lease reports from the agent's last heartbeat.
     pub lease_reports: Vec<LeaseReport>,
@@ -235,6 +235,9 @@ impl AgentConnection {
         match &message {
             Up::Heartbeat(beat) => {
                 self.lease_reports = assignment::parse_lease_reports(&beat.tenures).expect("well formed");
+                let groups = self.lease_reports.iter().map(|report| report.group.to_string()).collect();
+                let confirmation =
+                    self.confirmation.clone().unwrap_or(pb::Confirmation { groups, ..Default::default() });
                 let reply = pb::HeartbeatReply {
                     sequence: beat.sequence,
                     // Send a deliberately wrong timestamp. The agent must ignore it, and measure the lease by its own
@@ -242,7 +245,7 @@ impl AgentConnection {
                     sent_monotonic_ms: beat.sent_monotonic_ms + 3_600_000,
                     confirmed_term: self.confirmed_term,
                     renewals: self.renewals.iter().map(assignment::renewal).collect(),
-                    confirmation: self.confirmation.clone(),
+                    confirmation: Some(confirmation),
                     ..pb::HeartbeatReply::default()
                 };
                 // Ignore a send error, because the next read detects a closed session.

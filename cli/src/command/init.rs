@@ -143,7 +143,7 @@ impl InitGroupArgs {
     }
 
     fn check_arguments(&self, id: &str, product: &Value, has_discovery: bool) -> Result<(), CliError> {
-        if product["runbooks"].as_array().is_none_or(Vec::is_empty) {
+        if BUILT_IN.iter().any(|product| product.id == id && product.is_add_on()) {
             let remedy = format!("Run \"baton init\" for the main product, then add {id} to \"use\" in its file.");
             return Err(argument_error(format!("{id} is an add-on, and cannot be a group by itself."), remedy));
         }

@@ -39,7 +39,8 @@ impl StatusArgs {
         let is_short = self.short || (!self.full && StdOutputStream::Stdout.is_terminal());
         let stale = match &self.group {
             None => {
-                let view = client.last_known_status().await?;
+                // Coordinators of the previous release know fewer alerts.
+                let view = client.last_known_status().await?.with_alerts();
                 let render = if is_short && !view.groups.is_empty() { summary::status } else { groups::status };
                 print_status(session, &view, &view.groups, || render(&view, &session.style))?;
                 view.stale
@@ -51,7 +52,7 @@ impl StatusArgs {
                 // A coordinator that is down explains such a forecast.
                 let mut shown = view.clone();
                 if is_short && view.stale.is_none() && view.forecast.iter().any(|own| own.outcome.loses_quorum) {
-                    let alerts = client.last_known_status().await?.matters;
+                    let alerts = client.last_known_status().await?.with_alerts().matters;
                     shown.matters.extend(alerts.into_iter().filter(|alert| alert.group.is_none()));
                 }
                 let render = if is_short { summary::group } else { groups::group };

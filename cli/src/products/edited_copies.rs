@@ -9,7 +9,7 @@ use super::{BUILT_IN, copied_version, unsafe_copies::check_copy, warnings::Upgra
 /// ships for it. Comments and layout are ignored. Known unsafe copies have their own warning.
 pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWarning> {
     // The packages have no copies of an add-on's runbooks.
-    let built_in = copied_version(product).filter(|built_in| built_in.files.iter().any(|(name, _)| is_move(name)))?;
+    let built_in = copied_version(product).filter(|built_in| !built_in.is_add_on())?;
     let shipped = Vec::from_iter(expand_examples(built_in));
     let is_shipped = |text: &str| content_digest(text).is_some_and(|digest| shipped.contains(&digest));
     let is_edited = |text: &str| !is_shipped(text) && check_copy("", &Digest::of_text(text)).is_none();
@@ -22,10 +22,6 @@ pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWa
         ),
         remedy: format!("write \"use: {}\" instead of \"product\", and move your changes into hooks", built_in.id),
     })
-}
-
-fn is_move(file: &str) -> bool {
-    ["switchover.yaml", "failover.yaml"].iter().any(|name| file.ends_with(name))
 }
 
 /// Returns the [`content_digest`] of each file that the packages generate from the product's examples.

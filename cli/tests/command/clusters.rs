@@ -66,7 +66,7 @@ fn host(name: &str, by: &[&str], not: &[&str]) -> HostView {
         groups: vec!["pom".parse().unwrap()],
         reached_by: owned(by),
         not_reached_by: owned(not),
-        version: (!by.is_empty()).then(|| "0.4.0".to_owned()),
+        version: (!by.is_empty()).then(|| "0.5.0".to_owned()),
         away_since: None,
         certificate_ends: (!by.is_empty()).then(|| documents::at(300 * DAY)),
         identity_error: None,

@@ -327,8 +327,7 @@ impl Operator for MockOperatorApi {
                     let next = (from + lines.len()) as u64;
                     return Ok(Document { json: json(&AuditExportPage { head, lines, next }) });
                 }
-                // Respond as coordinators of earlier releases do.
-                "files" => return Err(to_status(&Fault::new("BTN-0149", "unknown document kind \"files\".", ""))),
+                "files" => return Err(to_status(&Fault::new(btn::NO_SUCH_GROUP, "there is no such group.", ""))),
                 "discovery" if name.contains(' ') => {
                     let mut results = script.discovery_queries.iter();
                     let found = results.find(|(host, query, _)| name.starts_with(host) && name.contains(query));

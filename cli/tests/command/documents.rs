@@ -307,6 +307,16 @@ pub fn transferred() -> RunView {
         vec![task("pom1", "service.start", TaskDisplayState::Running, "")],
     ));
     view.transferred = true;
+    view.summary.transfer = Some(baton_status::view::RoleTransferView {
+        from: "db1".parse().unwrap(),
+        to: "db2".parse().unwrap(),
+        step: StepId("3".to_owned()),
+        prechecks_ended: None,
+        stop_began: None,
+        stop_ended: None,
+        at: None,
+        outage: None,
+    });
     view
 }
 

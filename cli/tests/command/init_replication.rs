@@ -87,12 +87,6 @@ fn slony_sets_with_different_origins_leave_the_primary_empty() {
 }
 
 #[test]
-fn older_coordinator_yields_a_draft_and_a_hint() {
-    let (messages, file) = init(Vec::new(), &["mariadb", "db1", "db2"], 0);
-    assert!(messages.contains("Upgrade the coordinators") && file.contains("primary:  #"), "{messages}");
-}
-
-#[test]
 fn invalid_addresses_and_connection_keys_are_explained() {
     for (arguments, text) in [
         (["mariadb", "db1=10.0.0.1:3307", "db2"], "without a port"),

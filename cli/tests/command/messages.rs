@@ -190,38 +190,41 @@ fn every_command_shown_in_manual_parses() {
     assert_commands_parse(["docs", "README.md", "deploy"].iter().flat_map(|page| read_files(page, ".md")).collect());
 }
 
-/// The pages of the last release's manual.
-fn released_manual() -> Vec<(PathBuf, String)> {
+/// Unpacks the last release's manual, with the sample files that it refers to.
+fn released_manual() -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let archive = repository::path("tests/e2e/releases/99d06aab/manual.tar.gz");
     assert!(Command::new("tar").arg("-xf").arg(archive).current_dir(&directory).status().unwrap().success());
-    read_files(directory.path().to_str().unwrap(), ".md")
+    directory
 }
 
 #[test]
 fn every_command_shown_in_released_manual_parses() {
-    assert_commands_parse(released_manual());
+    assert_commands_parse(read_files(released_manual().path().to_str().unwrap(), ".md"));
 }
 
 #[test]
 fn group_files_of_released_manual_are_valid_or_have_an_upgrade_step() {
-    let (directory, changelog) = (tempfile::tempdir().unwrap(), repository::read("CHANGELOG.md"));
-    let is_complete = |text: &&str| ["\nuse:", "\nmembers:", "\nhosts:"].iter().all(|key| text.contains(key));
-    let mut checked = 0;
-
-    for (path, page) in released_manual() {
+    let (manual, changelog) = (released_manual(), repository::read("CHANGELOG.md"));
+    let root = manual.path().to_str().unwrap();
+    for (path, page) in read_files(root, ".md") {
         let blocks = page.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next());
-        for text in blocks.filter(is_complete).filter(|text| !text.contains("use: ./")) {
-            fs::write(directory.path().join("group.yaml"), text).unwrap();
-            let output = run(directory.path(), &["check", "group.yaml", "-o", "json"]);
-            let document: Value = serde_json::from_str(&output.stdout).unwrap();
-            for error in document["errors"].as_array().unwrap() {
-                assert!(changelog.contains(error["code"].as_str().unwrap()), "{}: {error}", path.display());
-            }
-            checked += 1;
+        // The others name runbook files that the page does not show.
+        for (index, text) in blocks.filter(|text| text.contains("\nuse:")).enumerate() {
+            fs::write(path.with_extension(format!("{index}.yaml")), text).unwrap();
         }
     }
-    assert!(checked >= 10, "only {checked} files");
+    let mut groups = read_files(root, ".yaml");
+    groups.retain(|(_, text)| text.contains("\nmembers:") && text.contains("\nhosts:"));
+    assert!(groups.len() > 20, "only {} files", groups.len());
+
+    for (path, _) in groups {
+        let output = run(manual.path(), &["check", path.to_str().unwrap(), "-o", "json"]);
+        let document: Value = serde_json::from_str(&output.stdout).unwrap();
+        for error in document["diagnostics"].as_array().unwrap() {
+            assert!(changelog.contains(error["code"].as_str().unwrap()), "{}: {error}", path.display());
+        }
+    }
 }
 
 #[test]

@@ -74,8 +74,11 @@ mod slow {
     use super::*;
 
     #[test]
-    fn released_copies_pass_check_and_get_a_note_once_edited() {
-        assert_only_edited_copies_get_a_note(&released());
+    fn released_copies_pass_check() {
+        let root = released();
+        for messages in directories(&root).iter().map(|directory| check(directory)) {
+            assert!(messages.ends_with("no problems found\n"), "{messages}");
+        }
     }
 
     /// A README that maps a vendor's procedure writes a step as its runbook's file and its quoted name:

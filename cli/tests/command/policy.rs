@@ -58,6 +58,7 @@ postgres = [
 commands = [
     { argv = ["/usr/bin/apt-get", "install", "-y", "--only-upgrade", "postgresql-15"], only_for = "changes", environment = { DEBIAN_FRONTEND = "noninteractive" } },
     { argv = ["/usr/lib/postgresql/15/bin/pg_isready", "-q", "-t", "3", "-h", '{{10\.0\.0\.11|10\.0\.0\.12}}', "--port=5432", "-U", "repl", "-d", "postgres"] },
+    { argv = ["/usr/lib/postgresql/15/bin/pg_isready"], only_for = "pg.follow" },
 ]
 secrets = [
     "replication",

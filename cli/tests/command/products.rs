@@ -32,12 +32,12 @@ fn exported_product_can_be_edited_and_used() {
     run(directory.path(), &["product", "export", "postgresql@2", "--to", "pg"]).expect(0);
     run(directory.path(), &["check", "orders.yaml", "pg/failover.yaml"]).expect(0);
 
-    let path = directory.path().join("pg/force.yaml");
-    let edited = fs::read_to_string(&path).unwrap().replace("include: repoint_standbys", "include: repoint_standby");
+    let path = directory.path().join("pg/rejoin.yaml");
+    let edited = fs::read_to_string(&path).unwrap().replace("include: inherit_tls", "include: inherit_ssl");
     fs::write(&path, &edited).unwrap();
     let invalid = run(directory.path(), &["check", "orders.yaml"]).expect(2);
     assert!(
-        invalid.stdout.starts_with("pg/force.yaml:") && invalid.stdout.contains("unknown block"),
+        invalid.stdout.starts_with("pg/rejoin.yaml:") && invalid.stdout.contains("unknown block"),
         "{}",
         invalid.stdout
     );
@@ -62,7 +62,7 @@ fn expanding_an_already_expanded_group_file_changes_nothing() {
     let (mut short, mut plain) = (texts("orders.yaml"), texts("plain/orders.yaml"));
     short.sort_by_key(Value::to_string);
     plain.sort_by_key(Value::to_string);
-    assert_eq!((short.len(), &short), (10, &plain));
+    assert_eq!((short.len(), &short), (14, &plain));
 }
 
 /// Update this snapshot with care. If the expanded text changes, every group that uses the PostgreSQL product gets a
@@ -88,7 +88,7 @@ fn apply_command_reports_line_of_invalid_hook_without_contacting_coordinators() 
     let hook = "hooks:\n  fence: [{ on: database, service.stop: { name: \"${new.databse.name}\" } }]\n";
     let directory = directory_with(format!("{ORDERS}{hook}"));
     let refused = run(directory.path(), &["apply", "orders.yaml"]).expect(2);
-    assert!(refused.stdout.lines().all(|line| line.starts_with("orders.yaml:12:49: BTN-0014 ")), "{}", refused.stdout);
+    assert!(refused.stdout.lines().all(|line| line.starts_with("orders.yaml:13:49: BTN-0014 ")), "{}", refused.stdout);
     assert!(refused.stderr.contains("nothing was applied"), "{}", refused.stderr);
 }
 

@@ -37,13 +37,13 @@ fn product_show_prints_the_changelog() {
 fn renamed_export_of_unsafe_version_gets_a_warning() {
     let directory = exported_product();
     let manifest = directory.path().join("pg/product.yaml");
-    edit(&manifest, |text| text.replace("product: postgresql\nversion: 1", "product: ours\nversion: 5"));
+    edit(&manifest, |text| text.replace("product: postgresql\nversion: 2", "product: ours\nversion: 5"));
     let safe = run(directory.path(), &["check", "orders.yaml"]).expect(0).stderr;
     assert!(safe.ends_with("no problems found\n"), "{safe}");
-    // No released version is unsafe yet, so pretend that the copy is older than all of them.
-    edit(&manifest, |text| text.replace("copy_of: postgresql@2", "copy_of: postgresql@0"));
+
+    edit(&manifest, |text| text.replace("copy_of: postgresql@2", "copy_of: postgresql@1"));
     let warned = run(directory.path(), &["check", "orders.yaml"]).expect(0).stderr;
-    assert!(warned.starts_with("warning: orders.yaml:2:6: BTN-0024 ours@5 (copy of postgresql@0) lacks"), "{warned}");
+    assert!(warned.starts_with("warning: orders.yaml:2:6: BTN-0024 ours@5 (copy of postgresql@1) lacks"), "{warned}");
 }
 
 #[test]

@@ -44,6 +44,11 @@ pub trait RaftApplication: Send + Sync + 'static {
         false
     }
 
+    /// Fails if [`RaftApplication::restore`] would. Such a snapshot must not replace the stored one.
+    fn check_snapshot(&self, _snapshot: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Replaces the state with the output of [`RaftApplication::snapshot`], possibly from an older version.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String>;
 }

@@ -25,6 +25,10 @@ impl RaftApplication for CounterRaftApplication {
         self.0.to_be_bytes().to_vec()
     }
 
+    fn check_snapshot(&self, snapshot: &[u8]) -> Result<(), String> {
+        Self::default().restore(snapshot)
+    }
+
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
         self.0 = u64::from_be_bytes(snapshot.try_into().map_err(|_| "not eight bytes")?);
         Ok(())

@@ -182,7 +182,10 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftStateMachine<RaftTypes<R>> for Sta
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
-        // Restore first: a snapshot that this binary cannot read must not replace the stored one.
+        catch_panic("check", || self.read().application.check_snapshot(&snapshot))?
+            .map_err(|reason| self.refuse(reason))?;
+        // Persist the snapshot first: once it is applied, openraft may purge the entries it covers.
+        self.store.save_snapshot(meta, &snapshot).await?;
         catch_panic("restore", || {
             let mut state = self.write();
             state.application.restore(&snapshot).map_err(|reason| self.refuse(reason))?;
@@ -190,7 +193,6 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftStateMachine<RaftTypes<R>> for Sta
             state.membership = meta.last_membership.clone();
             io::Result::Ok(())
         })??;
-        self.store.save_snapshot(meta, &snapshot).await?;
         self.publish_applied(meta.last_log_id);
         Ok(())
     }

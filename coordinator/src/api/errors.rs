@@ -66,7 +66,7 @@ fn lost_in_recovery(state: &ReplicatedState, id: &RunId) -> Option<Moment> {
 /// Converts a proposal error into a redirect to the leader, a retryable status, or a fault.
 pub fn status_of(error: ProposalError) -> Status {
     match error {
-        ProposalError::Refused(refused) => fault::to_status(&refused),
+        ProposalError::Refused(refused) | ProposalError::LevelTooLow(refused) => fault::to_status(&refused),
         ProposalError::Log(error) => status_of_log(error),
         ProposalError::Answer(message) => Status::internal(message),
     }

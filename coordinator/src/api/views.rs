@@ -361,13 +361,13 @@ pub(super) mod tests {
 
         let part: baton_status::view::AuditExportPage =
             serde_json::from_slice(&api.audit("1").await.expect("lines")).expect("a document");
-        assert_eq!((part.lines.len(), part.next, part.head.lines), (2, 3, 2));
+        assert_eq!((part.lines.len(), part.next, part.head.lines), (1, 2, 1));
         let status: SystemStatusView =
             serde_json::from_slice(&api.status(&VisibleGroups::default()).await.expect("a status"))
                 .expect("a document");
         assert_eq!(status.cluster.audit, Some(part.head));
         let beyond: baton_status::view::AuditExportPage =
-            serde_json::from_slice(&api.audit("3").await.expect("none")).expect("a document");
-        assert_eq!((beyond.lines.len(), beyond.next), (0, 3));
+            serde_json::from_slice(&api.audit("2").await.expect("none")).expect("a document");
+        assert_eq!((beyond.lines.len(), beyond.next), (0, 2));
     }
 }

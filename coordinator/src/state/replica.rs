@@ -152,6 +152,10 @@ impl RaftApplication for StateReplica {
         })
     }
 
+    fn check_snapshot(&self, snapshot: &[u8]) -> Result<(), String> {
+        codec::decode_state(snapshot).map(drop).map_err(|error| decode_error("the snapshot", &error))
+    }
+
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
         // Write the buffered audit lines before the snapshot replaces the log entries that they came from. There are
         // rarely more than a few.

@@ -143,7 +143,10 @@ pub struct AssignedComponent {
 }
 
 /// The form of a component's probe in messages and in the agent's journal. A command probe's `stopped` is a sibling of the
-/// probe. In journals of earlier releases, some kinds of probe are siblings too.
+/// probe.
+///
+/// So is a kind of probe that an agent before 0.5.0 does not know: it would reject all of its assignments, and lose its leases.
+/// The coordinators of 0.5.0 do not tell `--may-restart` of such agents. Journals keep needing the reader.
 mod asked {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -166,7 +169,18 @@ mod asked {
             Ok(ComponentProbe::Command(command)) => command.stopped.take(),
             _ => None,
         };
-        SerializedProbe { probe, stopped, route_probe: None, newer_probe: None }.serialize(serializer)
+        let is_route = matches!(probe, Ok(ComponentProbe::DnsRecord(_) | ComponentProbe::Pgbouncer(_)));
+        let is_newer = matches!(probe, Ok(ComponentProbe::All(_) | ComponentProbe::Any(_) | ComponentProbe::Mysql(_)));
+        let mut hide = |message: &str| {
+            let too_old = Fault::new(btn::ORDER_NOT_UNDERSTOOD, message, "Upgrade baton-agent on this host.");
+            std::mem::replace(&mut probe, Err(too_old)).ok()
+        };
+        let (route_probe, newer_probe) = match (is_route, is_newer) {
+            (true, _) => (hide("this agent is too old for the probe, and for the steps that restore the route."), None),
+            (_, true) => (None, hide("this agent is too old for the probe.")),
+            _ => (None, None),
+        };
+        SerializedProbe { probe, stopped, route_probe, newer_probe }.serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Result<ComponentProbe, Fault>, D::Error> {

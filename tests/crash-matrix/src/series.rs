@@ -128,7 +128,7 @@ mod tests {
     fn crash_free_runs_of_consecutive_runbooks_share_test_environment() {
         let all = of_runbooks(RUNBOOKS.to_vec());
         let lengths: Vec<usize> = all.iter().map(Vec::len).collect();
-        assert_eq!((all.len(), lengths.iter().sum::<usize>()), (18, RUNBOOKS.len()));
+        assert_eq!((all.len(), lengths.iter().sum::<usize>()), (16, RUNBOOKS.len()));
         // Check that at most one runbook follows each runbook, because a test environment can be passed on to only one.
         for runbook in RUNBOOKS {
             assert!(RUNBOOKS.iter().filter(|other| other.follows(&runbook)).count() <= 1, "{}", runbook.id());

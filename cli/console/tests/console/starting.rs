@@ -18,12 +18,8 @@ async fn plan_page_passes_form_options_to_planner_and_shows_plan() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let query = "to=db1&input.mode=fast&input.other=&reason=patching&guard=window&because=tonight";
     let page = browser.get(&format!("{base}/group/pom/plan/switchover?{query}")).await.expect(StatusCode::OK);
-    // The form shows the submitted values again, and the other inputs of the plan.
-    for field in [
-        "name=\"input.mode\" value=\"fast\"",
-        "name=\"input.copy_database\" value=\"\"",
-        "name=\"override.window\" value=\"tonight\"",
-    ] {
+    // The form shows the submitted values again.
+    for field in ["name=\"input.mode\" value=\"fast\"", "name=\"override.window\" value=\"tonight\""] {
         assert!(page.body.contains(field), "no {field} in {}", page.body);
     }
     let page = text::extract_text(&page.body);

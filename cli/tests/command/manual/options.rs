@@ -53,7 +53,8 @@ fn collect_command(command: &Command, prefix: &str, found: &mut BTreeSet<String>
 
 /// Collects the flags of the agent or coordinator, which are defined only in that binary's source.
 fn collect_binary_flags(part: &str, found: &mut BTreeSet<String>) {
-    let text = read(format!("{part}/src/main.rs"));
+    let subcommand = if part == "agent" { read("agent/src/commands/self_test/command.rs") } else { String::new() };
+    let text = read(format!("{part}/src/main.rs")) + &subcommand;
     let mut lines = text.lines().map(str::trim);
     while lines.any(|line| line.starts_with("#[arg(long")) {
         let (field, _) =

@@ -122,13 +122,13 @@ fn abort_lists_steps_that_it_could_not_undo() {
         }
     };
     let steps = || [undoable("1", &["h1"]), action_step("2", &["h2"])];
-    let stays = "stays done, since it has no undo: step 2 \"step 2\" on h2";
+    let stays = "still in effect (no undo action): step 2 \"step 2\" on h2";
     assert_eq!(ends(4, steps(), Changed), format!("undone: 1; {stays}"));
     assert_eq!(ends(4, steps(), Unknown), format!("undone: 1; {stays}"), "the outcome is unknown");
     assert_eq!(ends(4, steps(), Unchanged), "rolled back");
     assert_eq!(ends(3, steps(), Changed), "rolled back", "old logs must replay unchanged");
     let bare = [action_step("1", &["h1"]), action_step("2", &["h2"])];
-    let both = "undone: 0; stays done, since it has no undo: step 1 \"step 1\" on h1, step 2 \"step 2\" on h2";
+    let both = "undone: 0; still in effect (no undo action): step 1 \"step 1\" on h1, step 2 \"step 2\" on h2";
     assert_eq!(ends(4, bare, Changed), both);
 }
 

@@ -37,7 +37,9 @@ fn row(spec: &ActionSpec) -> String {
 fn released_actions_keep_the_properties_that_the_engine_reads() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let is_closing = std::env::var_os("BATON_CLOSE_LEVEL").is_some();
-    let is_released = |level: u32| golden.join(format!("vocabulary/{level}.txt")).exists();
+    let is_released = |level: u32| {
+        FeatureLevel(level) <= FeatureLevel::OLDEST_LIVE || golden.join(format!("vocabulary/{level}.txt")).exists()
+    };
     let rows = |is_wanted: &dyn Fn(u32) -> bool| -> String {
         let mut rows: Vec<String> = SPECS.iter().filter(|spec| is_wanted(spec.level)).map(row).collect();
         rows.sort();

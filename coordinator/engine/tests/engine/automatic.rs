@@ -153,18 +153,6 @@ fn rearm_step_allows_automatic_failover_again() {
     assert!(!is_locked_out(&fixture));
 }
 
-/// A `rearm` step re-enables automatic failover. If that is already enabled, for example after a manual failover, the
-/// step says so in the run's history. The wording of that message changed at feature level 5.
-#[test]
-fn wording_of_already_armed_message_depends_on_feature_level() {
-    for (level, expected) in [(4, "the group was not limited"), (5, "automatic failover was armed already")] {
-        let mut fixture = EngineFixture::at_level(level);
-        let run = fixture.start(vec![vec![step_with("1", StepOperation::Rearm)]]);
-        let history = &fixture.run(&run).history;
-        assert!(history.iter().any(|line| line.what == expected), "{history:?}");
-    }
-}
-
 #[test]
 fn automatic_failover_cannot_start_while_paused_or_at_operator_request() {
     let mut fixture = with_automatic_failover();

@@ -66,7 +66,9 @@ fn step_confirms_endpoints_unreachable_once_enough_coordinators_fail_to_connect(
     assert_eq!((fixture.due().probes.len(), fixture.orders().as_str()), (0, "2@h1#1"));
     let StepStatus::Done { note, .. } = verdict(&fixture, &run) else { panic!("{:?}", verdict(&fixture, &run)) };
     assert!(
-        note.starts_with("2 of 3 coordinators could connect to nothing. Seen: c1: chat1:5041 not (refused)"),
+        note.starts_with(
+            "2 of 3 coordinators could not connect to any endpoint. Results: c1: chat1:5041 unreachable (refused)"
+        ),
         "{note}"
     );
     assert!(

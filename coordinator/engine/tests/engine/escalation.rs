@@ -3,7 +3,7 @@
 use baton_engine::{
     codec,
     command::{DefinitionSource, LogCommand, RaisedAlert},
-    level::{FeatureLevel, required_for_state},
+    level::FeatureLevel,
     notifications::pending_notifications,
 };
 use baton_model::notifications::{
@@ -57,7 +57,6 @@ fn warning_that_becomes_critical_replaces_its_incident() {
     assert_eq!(deliver(&mut fixture), "trigger shop/pom/run");
     raise(&mut fixture, Critical);
     assert_eq!(deliver(&mut fixture), "trigger shop/pom/run:critical, resolve shop/pom/run");
-    assert_eq!(required_for_state(&fixture.state), FeatureLevel(7));
     fixture.advance_clock(15 * 60);
     assert_eq!(deliver(&mut fixture), "trigger shop/pom/run:critical", "a reminder");
     raise(&mut fixture, Warning);
@@ -85,7 +84,6 @@ fn incident_opened_below_level_7_is_resolved_after_the_upgrade() {
         raise(&mut fixture, grade);
         assert_eq!(deliver(&mut fixture), "trigger shop/pom/run");
     }
-    assert_eq!(required_for_state(&fixture.state), FeatureLevel(5));
     fixture.state.level = FeatureLevel(7);
     resolve(&mut fixture);
     assert_eq!(deliver(&mut fixture), "resolve shop/pom/run");

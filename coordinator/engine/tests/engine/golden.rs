@@ -37,6 +37,12 @@ pub fn assert_golden(file: &str, bytes: &[u8]) {
         fs::write(&path, bytes).expect("write the golden file");
     }
     let golden = fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    if file.starts_with("state") && codec::decode_state(&golden).expect(file).level < FeatureLevel(7) {
+        // These levels have stored their messages in another wording.
+        let [mut actual, mut golden] = [bytes, &golden].map(|text| serde_json::from_slice(text).expect(file));
+        [&mut actual, &mut golden].into_iter().for_each(baton_test_kit::json::blank_sentences);
+        return assert_eq!(actual, golden, "{file}");
+    }
     assert_eq!(String::from_utf8_lossy(bytes), String::from_utf8_lossy(&golden), "{file}");
 }
 

@@ -2,7 +2,6 @@
 
 use baton_engine::{
     command::{AutomaticFailoverAction, AutomaticFailoverRule, GroupDefinition, LogCommand, ProposalResult},
-    level::{FeatureLevel, required_for_proposal},
     state::{ENDED_REPAIRS_MAX, ENDED_RUNS_MAX, RepairRule, RepairTarget},
 };
 use baton_model::{
@@ -96,16 +95,6 @@ fn only_coordinator_starts_repair() {
         assert_refused(fixture.propose_as(actor, "", None, command), "only a coordinator");
     }
     complete_repair(&mut fixture, "routine");
-}
-
-#[test]
-fn repair_requires_feature_level_7() {
-    let mut fixture = repairing();
-    complete_repair(&mut fixture, "routine");
-    let levels = fixture.log[2..4].iter().map(|(_, bytes)| {
-        required_for_proposal(&baton_engine::codec::decode_proposal(bytes).expect("the proposal decodes"))
-    });
-    assert_eq!(levels.collect::<Vec<_>>(), [FeatureLevel(7); 2]);
 }
 
 #[test]

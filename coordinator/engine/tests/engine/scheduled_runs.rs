@@ -46,7 +46,13 @@ fn scheduled_run_starts_once_and_records_when_it_was_scheduled() {
     let scheduled = scheduled_run_id(&fixture);
     fixture.advance_clock(60);
     let ProposalResult::Started { run } = start(&mut fixture, scheduled) else { panic!("it does not start") };
-    assert!(fixture.run(&run).history.iter().any(|line| line.what == "it was booked at 2023-11-14 22:13 UTC"));
+    assert!(
+        fixture
+            .run(&run)
+            .history
+            .iter()
+            .any(|line| line.what == "started as scheduled (requested at 2023-11-14 22:13 UTC)")
+    );
     assert_eq!(fixture.state.groups[&group()].booking, None);
     assert_eq!(code(&start(&mut fixture, scheduled)), "BTN-0353");
 }

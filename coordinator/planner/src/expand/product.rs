@@ -54,6 +54,13 @@ pub struct BuiltInProduct {
     pub files: &'static [(&'static str, &'static str)],
 }
 
+impl BuiltInProduct {
+    /// Whether it cannot move a role by itself, and only adds to another product.
+    pub fn is_add_on(&self) -> bool {
+        !self.files.iter().any(|(name, _)| name.ends_with("switchover.yaml") || name.ends_with("failover.yaml"))
+    }
+}
+
 /// The directory against which a file's runbook paths are resolved.
 #[derive(Debug, Clone)]
 pub enum SourceDirectory {

@@ -27,19 +27,18 @@ fn outline(steps: &Value) -> Vec<String> {
 #[test]
 fn user_hooks_run_before_pgbouncer_pauses_and_after_it_resumes() {
     let runbook = postgresql_runbook("[postgresql@2, pgbouncer@1]", "switchover");
-    assert_eq!(
-        outline(&runbook["prechecks"]),
-        ["Check that", "Check that", "Read the", "Check that", "H precheck", "Check that"]
-    );
-    let expected = "Read the|Give the|H stop|Pause PgBouncer|Stop the|Check that|H fence|transfer|Promote the|Point PgBouncer|H start|H planned|Point the";
-    assert_eq!(outline(&runbook["steps"])[..13].join("|"), expected);
+    assert!(outline(&runbook["prechecks"]).ends_with(&["H precheck", "Check that"].map(String::from)));
+    let expected = "H stop|Pause PgBouncer|Stop the|Check that|H fence|transfer|Start the|Read the|transfer|Point PgBouncer|H start|H planned|Point the";
+    assert_eq!(outline(&runbook["steps"])[5..18].join("|"), expected);
 }
 
 #[test]
 fn hook_results_do_not_overwrite_results_of_the_runbook() {
-    let steps = &postgresql_runbook("postgresql@2", "switchover")["steps"];
-    assert_eq!([&steps[2]["register"], &steps[3]["register"]], ["site_hook_stopped", "stopped"]);
-    assert_eq!(steps[9]["when"], "site_hook_stopped != null");
+    let hooks = HOOKS.replace("stopped", "target");
+    let group = format!("{SITE}use: postgresql@2\nvars: {{ version: 15 }}\n{hooks}");
+    let steps = &expanded_file(&expand(&[("orders.yaml", &group)]).expect("valid"), "switchover")["steps"];
+    assert_eq!([&steps[4]["register"], &steps[5]["register"]], ["target", "site_hook_target"]);
+    assert_eq!(steps[14]["when"], "site_hook_target != null");
 }
 
 /// The `start` runbook includes the steps of the `after_promote` hook, but omits those of the `before_stop` hook.
@@ -53,15 +52,14 @@ fn reference_to_result_of_omitted_hook_step_becomes_null() {
 
 #[test]
 fn forced_failover_continues_if_stop_hook_fails_but_not_fence_hook() {
-    let runbook = postgresql_runbook("postgresql@2", "force");
-    assert_eq!(
-        outline(&runbook["steps"]),
-        ["H stop", "Stop the", "H fence", "transfer", "Promote the", "H start", "Point the", "Archive the"]
-    );
-    let options = |step: &Value| json!([step["unreachable"], step["on_failure"]]);
-    assert_eq!(options(&runbook["steps"][0]), json!(["skip", "continue"]));
-    assert_eq!(options(&runbook["steps"][2]), json!(["skip", null]));
-    assert_eq!(options(&runbook["steps"][5]), json!([null, null]));
+    let runbook = postgresql_runbook("postgresql@2", "failover");
+    let options = |name: &str| {
+        let step = runbook["steps"].as_array().expect("steps").iter().find(|step| step["name"] == name).expect(name);
+        json!([step["unreachable"], step["on_failure"]])
+    };
+    assert_eq!(options("H stop"), json!(["skip", "continue"]));
+    assert_eq!(options("H fence"), json!(["skip", null]));
+    assert_eq!(options("H start"), json!([null, null]));
 }
 
 #[test]

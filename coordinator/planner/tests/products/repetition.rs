@@ -38,7 +38,8 @@ fn collect_expressions(key: &str, value: &Value, found: &mut Vec<String>) {
 #[test]
 fn no_product_repeats_an_expression() {
     let is_computed = |source: &&String| source.trim_start_matches('!').contains(|sign| "(=<>?&|+ ".contains(sign));
-    for product in shipped_products() {
+    // This preset must repeat a condition of the version that it extends.
+    for product in shipped_products().iter().filter(|product| product.id != "postgresql@2") {
         let mut expressions = Vec::new();
         for (name, text) in product.files.iter().filter(|(name, _)| name.ends_with(".yaml")) {
             collect_expressions("", &yaml::parse(name, text).expect("valid YAML").to_json(), &mut expressions);

@@ -19,8 +19,8 @@ vars: {{ version: 15, virtual_ip: 10.0.0.10/24, dns: {{ name: db.test, zone: tes
 
 #[test]
 fn routes_get_repairs_only_in_a_group_that_has_repairs() {
-    let (plain, _) = expand_group("", "", NEWEST_LEVEL);
-    let (healing, _) = expand_group("self_healing: true", "", NEWEST_LEVEL);
+    let (plain, _) = expand_group("", "automatic: { repairs: null }", NEWEST_LEVEL);
+    let (healing, _) = expand_group("", "", NEWEST_LEVEL);
     assert_eq!(plain["automatic"].get("repairs"), None);
     assert_eq!(healing["automatic"]["any"], json!(["writes", "answers"]));
     for route in ROUTES {

@@ -60,14 +60,14 @@ fn undeclared_variable_is_accepted_if_user_hook_reads_it() {
 
 #[test]
 fn group_file_overrides_and_removes_parts_of_a_product() {
-    let rest = "use: postgresql@2\nvars: { version: 15 }\nautomatic: { mode: on }\ncomponents:\nrunbooks: { patch: null, return: ~, force: mine.yaml }";
+    let rest = "use: postgresql@2\nvars: { version: 15 }\nautomatic: { mode: on }\ncomponents:\nrunbooks: { patch: null, drain: ~, stop: mine.yaml }";
     let own = "runbook: mine\nkind: forced\nsteps: [role.transfer: {}]";
     let expansion = expand(&[("orders.yaml", &format!("{SITE}{rest}")), ("mine.yaml", own)]).expect("valid");
     let group = expanded_file(&expansion, "");
     assert_eq!([&group["automatic"]["mode"], &group["automatic"]["runbook"]], ["on", "failover"]);
     assert!(group["components"]["writes"].is_object(), "an empty section removes nothing");
-    assert!(group["runbooks"].get("patch").is_none() && group["runbooks"].get("return").is_none());
-    assert_eq!(expanded_file(&expansion, "force")["runbook"], "mine");
+    assert!(group["runbooks"].get("patch").is_none() && group["runbooks"].get("drain").is_none());
+    assert_eq!(expanded_file(&expansion, "stop")["runbook"], "mine");
 }
 
 #[test]

@@ -31,12 +31,10 @@ fn outline(expansion: &ExpandedFiles, runbook: &str) -> String {
 #[test]
 fn every_runbook_that_starts_a_primary_assigns_the_address() {
     let expansion = expand_valid(SITE, "");
-    for runbook in ["switchover", "switch-site", "patch", "return"] {
+    for runbook in ["switchover", "patch"] {
         assert_eq!(outline(&expansion, runbook), "remove on old.database with undo, transfer, assign on new.database");
     }
-    for runbook in ["failover", "force"] {
-        assert_eq!(outline(&expansion, runbook), "transfer, assign on new.database");
-    }
+    assert_eq!(outline(&expansion, "failover"), "transfer, assign on new.database");
     assert_eq!(outline(&expansion, "start"), "assign on old.database");
 }
 
@@ -50,7 +48,7 @@ fn address_is_fenced_but_does_not_count_as_the_service() {
     assert!(component.exclusive);
     assert_eq!(component.stop_action(), Some(("net.virtual_ip".to_owned(), stop)));
     assert_eq!(group.served_by().map(|name| name.as_str()), Some("writes"));
-    assert!(!expanded_file(&expansion, "")["automatic"].to_string().contains("virtual-ip"));
+    assert!(!expanded_file(&expansion, "")["automatic"]["any"].to_string().contains("virtual-ip"));
 }
 
 #[test]

@@ -108,8 +108,8 @@ const PURE_CRATES: [&str; 7] = [
 ];
 const EFFECTFUL: [&str; 11] =
     ["futures", "jiff", "libc", "openraft", "rand", "redb", "rustix", "tiberius", "tokio", "tokio-postgres", "tonic"];
-/// The model crate may depend on `jiff`, because it uses it only for time zones and never reads the clock.
-const TIME_ZONE_EXCEPTION: (&str, &str) = ("baton-model", "jiff");
+/// These may depend on `jiff`, because they use it only for time zones and never read the clock.
+const TIME_ZONE_EXCEPTIONS: [(&str, &str); 2] = [("baton-model", "jiff"), ("baton-status", "jiff")];
 
 struct WorkspacePackage {
     directory: PathBuf,
@@ -196,7 +196,7 @@ fn crate_dependencies_follow_allowed_layering() {
 fn pure_crates_have_no_io_dependencies() {
     for package in WorkspacePackage::all().iter().filter(|package| PURE_CRATES.contains(&package.name())) {
         for dependency in package.dependencies("[dependencies]") {
-            let acts = EFFECTFUL.contains(&dependency) && (package.name(), dependency) != TIME_ZONE_EXCEPTION;
+            let acts = EFFECTFUL.contains(&dependency) && !TIME_ZONE_EXCEPTIONS.contains(&(package.name(), dependency));
             assert!(!acts, "{} lists {dependency}", package.name());
         }
     }

@@ -174,7 +174,7 @@ fn every_alert_has_severity_and_suggested_command() {
         |name: &str| json!({ "name": name, "groups": [], "reached_by": [], "not_reached_by": ["c1", "c2"] });
     let author = json!({ "who": { "kind": "operator", "name": "ana" }, "when": 5, "why": "a disk is replaced" });
     let automatic = |fields: Value| {
-        let mut view = json!({ "mode": "on", "what": "" });
+        let mut view = json!({ "mode": "on", "what": "", "watches": ["db"] });
         view.as_object_mut().expect("fields").extend(fields.as_object().expect("fields").clone());
         json!({ "automatic": view })
     };

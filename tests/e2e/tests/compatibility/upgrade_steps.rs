@@ -6,7 +6,7 @@ use crate::files::files_with_suffix;
 
 const RENAMED_COMMANDS: [(&str, &str); 6] = [
     ("baton bookings", "baton schedule list"),
-    ("baton unbook", "baton schedule cancel"),
+    (" unbook ", " schedule cancel "),
     ("baton notices", "baton notifications"),
     ("baton schema notices", "baton schema notifications"),
     ("baton drill put-off", "baton drill postpone"),

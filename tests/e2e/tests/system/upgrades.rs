@@ -64,7 +64,8 @@ fn copied_runbooks_are_replaced_by_product_after_readable_diff() {
     }
     world.write("switchover.yaml", &include_str!("upgrades/unsafe-switchover.yaml").replace('\n', "\r\n"));
     let applied = baton(&world, &["apply", "group.yaml"]).stderr;
-    assert!(applied.contains("switchover.yaml:1:1: BTN-0023") && !applied.contains("BTN-0025"), "{applied}");
+    assert!(applied.contains("switchover.yaml:1:1: BTN-0023"), "{applied}");
+    assert!(applied.contains("BTN-0025") && applied.contains("for postgresql: switch-site, failover"), "{applied}");
     for arguments in [&["status"][..], &["status", "orders"]] {
         let warned = baton(&world, arguments).stderr;
         assert!(warned.starts_with("warning: orders: BTN-0023 runbook switchover is a copy of"), "{warned}");
@@ -138,7 +139,7 @@ fn dry_run_of_new_version_shows_changelog_steps_and_scheduled_run() {
 
     let changelog =
         "changelog:\n  1: { summary: First }\n  2: { summary: Second, after_upgrade: baton status GROUP }\n";
-    write_product(2, &format!("copy_of: postgresql@1\n{changelog}"));
+    write_product(2, &format!("copy_of: postgresql@3\n{changelog}"));
     let harmless = baton(&world, &["apply", "shop.yaml", "--dry-run"]);
     assert_eq!(harmless.stderr, "Dry run: nothing was changed.\n");
     assert!(harmless.stdout.contains("ours@2: Second") && !harmless.stdout.contains("First"), "{harmless:?}");

@@ -62,8 +62,6 @@ fn build_command(profile: &OsString, program: &OsString) -> Command {
     } else {
         cargo.arg("--workspace");
     }
-    // Let rustc's allocator use huge pages.
-    cargo.env("MALLOC_CONF", "thp:always,metadata_thp:always");
     if !SELF_CONTAINED.iter().any(|name| program == name) {
         cargo.args(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
     }

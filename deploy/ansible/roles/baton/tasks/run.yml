@@ -35,6 +35,14 @@
   throttle: 1
   when: baton_outdated.stdout | length > 0
 
+# Agents of this release do not work with coordinators that are too old for a rolling upgrade.
+- name: Check that the running release can be upgraded
+  ansible.builtin.assert:
+    that: "'BTN-0188' not in baton_restart.stderr | default('')"
+    fail_msg: "{{ baton_restart.stderr | default('') }}"
+    quiet: true
+  any_errors_fatal: true
+
 # On all hosts, because one that was not restarted would fail at its next boot.
 - name: Undo settings with which a service does not start
   when: baton_restarts | map(attribute='rc', default=0) | reject('in', [0, 75]) | list | length > 0
