@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(read.coordinators[1].host(), "::1");
         let command = read.secret_store_options(None).command.expect("a command");
         assert_eq!((command.argv.join(" ").as_str(), command.timeout.as_secs()), ("/usr/bin/pass show", 3));
-        let open = baton_platform::config::tables_accepting_unknown_keys::<AgentConfig>(SAMPLE);
+        let open = baton_test_kit::config::tables_accepting_unknown_keys::<AgentConfig>(SAMPLE);
         assert!(open.is_empty(), "{open:?}");
     }
 

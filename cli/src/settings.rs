@@ -181,6 +181,9 @@ mod tests {
     #[test]
     fn config_file_rejects_unknown_keys_in_every_table() {
         let sample = "coordinators = [\"127.0.0.1:7400\"]\nidentity = \"me\"\n";
-        assert_eq!(config::tables_accepting_unknown_keys::<CliConfigFile>(sample), Vec::<String>::new());
+        assert_eq!(
+            baton_test_kit::config::tables_accepting_unknown_keys::<CliConfigFile>(sample),
+            Vec::<String>::new()
+        );
     }
 }

@@ -42,8 +42,8 @@ fn sample_config_documents_all_keys() {
     let offered = offered.chain(["[secrets]", "directory =", "command ="]);
     let all = offered.fold(SAMPLE.to_owned(), |text, line| text.replace(&format!("# {line}"), line));
     assert!(read(&all).http.is_some_and(|http| http.metrics));
-    let open = baton_platform::config::tables_accepting_unknown_keys::<CoordinatorConfig>(&all);
+    let open = baton_test_kit::config::tables_accepting_unknown_keys::<CoordinatorConfig>(&all);
     assert!(open.is_empty(), "{open:?}");
     // The sample must list every key, because it also serves as the reference documentation for `coordinator.toml`.
-    assert_eq!(baton_platform::config::keys_missing_from_sample::<CoordinatorConfig>(&all), [""; 0]);
+    assert_eq!(baton_test_kit::config::keys_missing_from_sample::<CoordinatorConfig>(&all), [""; 0]);
 }

@@ -25,5 +25,5 @@ pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
 
 #[cfg(test)]
 mod test_binder {
-    baton_agent_host::test_binder!(SqlExec, SqlQuery, MssqlAgFailover);
+    baton_action_kit::test_binder!(SqlExec, SqlQuery, MssqlAgFailover);
 }

@@ -141,7 +141,7 @@ mod tests {
 
     use super::*;
     use crate::test_binder::action;
-    use baton_agent_host::action::test_support::ActionTestFixture;
+    use baton_action_kit::ActionTestFixture;
 
     #[tokio::test]
     async fn identical_files_have_same_digest() {

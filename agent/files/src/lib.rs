@@ -292,7 +292,7 @@ mod tests;
 
 #[cfg(test)]
 mod test_binder {
-    baton_agent_host::test_binder!(
+    baton_action_kit::test_binder!(
         FileBackup,
         FileCopy,
         FileDigest,

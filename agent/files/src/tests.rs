@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use baton_agent_host::action::test_support::ActionTestFixture;
+use baton_action_kit::ActionTestFixture;
 use serde_json::Value;
 
 use super::{replace_file::DirEntryHandle, *};

@@ -21,8 +21,6 @@ pub mod process;
 mod binding;
 pub mod resources;
 pub mod service;
-#[cfg(all(unix, any(test, feature = "test-support")))]
-pub mod test_support;
 pub mod unreplicated;
 pub mod virtual_ip;
 pub mod wait;

@@ -12,9 +12,17 @@ pub mod probe_result;
 pub mod sanitize;
 pub mod runner;
 
+// As a dependency, the kit would bring a second copy of this crate's types.
+#[cfg(test)]
+extern crate self as baton_agent_host;
+#[cfg(test)]
+#[path = "../../../tests/support/action-kit/src/lib.rs"]
+#[macro_use]
+mod test_support;
+
 #[cfg(test)]
 mod test_binder {
-    crate::test_binder!(
+    test_binder!(
         DnsRecord,
         ExecCheck,
         ExecPowershell,

@@ -6,10 +6,11 @@ use std::{
     collections::VecDeque,
     io,
     path::Path,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock},
 };
 
 use baton_model::outcome::{OUTPUT_BYTES_MAX, OUTPUT_HEAD_BYTES, TaskAttachment, TaskOutput};
+use parking_lot::Mutex;
 use regex::Regex;
 
 use crate::secrets::{SecretRedactor, redaction::RedactingStream};
@@ -51,18 +52,18 @@ impl TaskOutputSink {
     }
     /// Appends bytes as they come from a program.
     pub fn bytes(&self, bytes: &[u8]) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let clean = inner.stream.push(bytes);
         inner.store(&clean);
     }
 
     /// Returns the number of output bytes so far, for use as the offset in [`TaskOutputSink::last_line`].
     pub fn length(&self) -> u64 {
-        self.lock().length()
+        self.inner.lock().length()
     }
     /// Returns the last non-empty line after offset `since`, formatted for an error message.
     pub fn last_line(&self, since: u64) -> Option<String> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let mut recent: Vec<u8> = if inner.omitted == 0 { inner.head.clone() } else { Vec::new() };
         recent.extend(&inner.tail);
         let before = since.saturating_sub(inner.length() - recent.len() as u64).min(recent.len() as u64);
@@ -73,7 +74,7 @@ impl TaskOutputSink {
 
     /// Returns the head and tail for the report, and the file as an attachment if it contains more than the report.
     pub fn finish(&self) -> (TaskOutput, Option<TaskAttachment>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let rest = inner.stream.finish();
         inner.store(&rest);
         let head = String::from_utf8_lossy(&inner.head).into_owned();
@@ -88,10 +89,6 @@ impl TaskOutputSink {
         let is_more = inner.omitted > 0;
         let file = inner.file.as_mut().filter(|file| is_more || file.continued);
         (output, file.and_then(TaskOutputFile::finish))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, TaskOutputBuffer> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,8 +15,6 @@ pub mod blocking;
 pub mod deadline;
 pub mod event_log;
 pub mod file_identity;
-#[cfg(any(test, feature = "test-support"))]
-pub mod loopback;
 pub mod network;
 pub mod ownership;
 pub mod paths;
@@ -32,8 +30,7 @@ pub mod sandbox;
 pub mod scratch;
 pub mod services;
 pub mod start_condition;
-pub mod tcp_listeners;
-pub mod tcp_peer;
+pub mod tcp_sockets;
 pub mod tls_client;
 #[cfg_attr(windows, path = "system/users/windows.rs")]
 pub mod users;

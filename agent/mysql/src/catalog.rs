@@ -1,17 +1,14 @@
 //! Reads the catalog for a sample: the accounts and stored programs that a replica must share with its primary, and
 //! what would break replication or a rejoin later.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use baton_encoding::join_truncated;
 use baton_model::{
     database::mysql::{MySqlCatalog, MySqlFlavor, MySqlState},
     outcome::Fault,
 };
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -48,7 +45,7 @@ impl Client<'_> {
     pub async fn sample_catalog(self, state: &mut MySqlState, limit: Duration) {
         let read = timeout(limit, self.read_catalog(state)).await;
 
-        let mut samples = LAST_SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = LAST_SAMPLES.lock();
         let last = samples.entry((state.address.clone(), state.port, state.is_writable)).or_default();
         match read {
             Ok(Ok(sample)) => *last = sample,

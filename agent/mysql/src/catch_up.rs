@@ -239,7 +239,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use baton_agent_host::action::test_support::ActionTestFixture;
+    use baton_action_kit::ActionTestFixture;
 
     #[tokio::test]
     async fn failed_fence_is_tolerated_only_when_commits_are_given_up() {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use async_trait::async_trait;
 use baton_agent_host::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
-    system::tcp_listeners,
+    system::tcp_sockets,
 };
 use baton_model::{
     action::mysql::MySqlStateParams,
@@ -293,7 +293,7 @@ async fn check(params: &MySqlStateParams, context: &ActionContext) -> Result<(Va
     client.read_details(&mut state, params.tables).await?;
     // Only for a sample, because clients may be waiting for a step.
     if params.tables && context.task().is_none() {
-        state.listens_at.extend(tcp_listeners::addresses(state.port));
+        state.listens_at.extend(tcp_sockets::listeners(state.port));
         client.sample_catalog(&mut state, context.time_left() / 4).await;
     }
 

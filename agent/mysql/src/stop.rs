@@ -5,7 +5,7 @@ use std::{net::IpAddr, time::Duration};
 use async_trait::async_trait;
 use baton_agent_host::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, process},
-    system::{addresses, tcp_peer},
+    system::{addresses, tcp_sockets},
 };
 use baton_model::{
     action::{
@@ -166,7 +166,7 @@ pub async fn kill(server: &MySqlServer, context: &ActionContext) -> Result<Strin
     let selector = ProcessSelector { program: Some(program.to_owned()), arguments_contain: None, user: None };
     let is_at_address = |address: &IpAddr| address.is_unspecified() || addresses.contains(address);
     let mut processes = process::find_matching(&selector).await?.into_iter();
-    let process = processes.find(|own| tcp_peer::listening_addresses(own.pid, port).iter().any(is_at_address));
+    let process = processes.find(|own| tcp_sockets::listening_addresses(own.pid, port).iter().any(is_at_address));
     let process = process.ok_or_else(not_found)?;
 
     process::kill_at_once(&process, context.policy()).await?;

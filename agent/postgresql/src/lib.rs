@@ -15,7 +15,7 @@ pub struct PostgreSql;
 
 #[cfg(test)]
 mod test_binder {
-    baton_agent_host::test_binder!(
+    baton_action_kit::test_binder!(
         SlonyAdvanceSequences,
         SlonyCaughtUp,
         SlonyColumns,

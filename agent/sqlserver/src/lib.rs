@@ -64,7 +64,7 @@ fn monitor_role_change<'a>(
 
 #[cfg(test)]
 mod test_binder {
-    baton_agent_host::test_binder!(
+    baton_action_kit::test_binder!(
         MssqlAgAdd,
         MssqlAgFailover,
         MssqlAgForceFailover,

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use baton_agent_host::action::test_support::ActionTestFixture;
+use baton_action_kit::ActionTestFixture;
 use baton_sqlserver::{
     control::{
         AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerInstanceSpec, SqlServerSimulationController,

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
     process,
     sync::{
-        Mutex, OnceLock, PoisonError,
+        OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     thread,
@@ -21,6 +21,7 @@ use baton_platform::{
     shutdown::{self, ProcessSignal},
     telemetry::{self, LogTarget},
 };
+use parking_lot::Mutex;
 use windows_service::{
     define_windows_service,
     service::{
@@ -63,11 +64,11 @@ static RESULT: Mutex<Option<anyhow::Result<()>>> = Mutex::new(None);
 static STATUS: OnceLock<ServiceStatusHandle> = OnceLock::new();
 
 fn take<T>(slot: &Mutex<Option<T>>) -> Option<T> {
-    slot.lock().unwrap_or_else(PoisonError::into_inner).take()
+    slot.lock().take()
 }
 
 fn put<T>(slot: &Mutex<Option<T>>, value: T) {
-    *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+    *slot.lock() = Some(value);
 }
 
 /// Runs the agent: as a service if the service manager has started this process, and otherwise on this thread.

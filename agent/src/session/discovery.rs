@@ -10,7 +10,7 @@ use std::{
     fs,
     path::Path,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -22,6 +22,7 @@ use baton_platform::{
     supervisor::spawn_child,
     tls::MtlsConnector,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -69,7 +70,7 @@ impl Drop for CoordinatorConnectionGuard {
 impl CoordinatorAddressBook {
     /// Records the coordinator addresses advertised in a heartbeat response.
     pub fn record_addresses<'a>(&self, addresses: impl IntoIterator<Item = &'a str>, now: Instant) {
-        let mut advertised = self.0.advertised.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut advertised = self.0.advertised.lock();
         for address in addresses.into_iter().filter_map(|address| address.parse().ok()) {
             if advertised.insert(address, now).is_none() {
                 self.0.changed.notify_one();
@@ -105,7 +106,7 @@ impl CoordinatorAddressBook {
 
     /// Returns the advertised addresses that are not in the configuration file.
     fn discovered_addresses(&self, file: &[HostPort]) -> BTreeSet<HostPort> {
-        let mut advertised = self.0.advertised.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut advertised = self.0.advertised.lock();
         // Measure address expiry from the latest heartbeat response, not from the current time. After a long partition,
         // the discovered addresses may be the only ones that still work.
         if let Some(latest) = advertised.values().max().copied() {
@@ -118,7 +119,7 @@ impl CoordinatorAddressBook {
     }
 
     fn lock_connected(&self) -> MutexGuard<'_, BTreeMap<String, HostPort>> {
-        self.0.connected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.connected.lock()
     }
 }
 

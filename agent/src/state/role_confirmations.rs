@@ -5,14 +5,11 @@
 //! not enough, because a partitioned coordinator keeps naming the old primary. So the time of a confirmation is the
 //! last time that a majority of the coordinators agreed on the role.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use baton_model::ids::GroupName;
 use baton_proto::v1::Confirmation;
+use parking_lot::Mutex;
 
 /// Maximum heartbeat interval on a host that load balancers query. It is short enough that several heartbeats are sent
 /// before a role confirmation expires.
@@ -40,11 +37,11 @@ impl RoleConfirmations {
     /// Returns when a coordinator last confirmed this host's role in the group, or `None` if that has not happened
     /// since the agent started.
     pub fn last(&self, group: &str) -> Option<u64> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(group).copied()
+        self.0.lock().get(group).copied()
     }
 
     fn record(&self, at_ms: u64, groups: impl IntoIterator<Item = GroupName>) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         for group in groups {
             let known = last.entry(group).or_insert(at_ms);
             *known = at_ms.max(*known);

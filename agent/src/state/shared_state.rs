@@ -2,10 +2,7 @@
 //!
 //! The lock is held only for computation, never during disk or network I/O, so that it cannot block the supervisor.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use baton_model::{
     assignment::{ComponentHealth, ComponentProbeResult, EmergencyControl, LeaseRenewalMessage, LeaseReport},
@@ -15,6 +12,7 @@ use baton_model::{
 };
 use baton_platform::clock::Clock;
 use baton_proto::v1::HighWaterMarks;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::{
@@ -98,20 +96,20 @@ impl SharedHostState {
 
     /// Returns a snapshot of the metrics counters.
     pub fn counters(&self) -> AgentCounters {
-        self.0.counters.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.counters.lock().clone()
     }
 
     pub(crate) fn update_counters(&self, count: impl FnOnce(&mut AgentCounters)) {
-        count(&mut self.0.counters.lock().unwrap_or_else(PoisonError::into_inner));
+        count(&mut self.0.counters.lock());
     }
 
     /// Returns the highest Raft term, log index, epochs and run numbers that the journal holds.
     pub fn high_water_marks(&self) -> HighWaterMarks {
-        self.0.high_water_marks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.high_water_marks.lock().clone()
     }
 
     pub(crate) fn set_high_water_marks(&self, marks: HighWaterMarks) {
-        *self.0.high_water_marks.lock().unwrap_or_else(PoisonError::into_inner) = marks;
+        *self.0.high_water_marks.lock() = marks;
     }
 
     /// The current time on the clock that includes system suspend.
@@ -131,7 +129,7 @@ impl SharedHostState {
     }
 
     pub(crate) fn set_promoting(&self, groups: std::collections::BTreeSet<GroupName>) {
-        if *self.lock().state.promoting() != groups {
+        if *self.0.locked.lock().state.promoting() != groups {
             self.change(|state, _| state.set_promoting(groups));
         }
     }
@@ -157,7 +155,7 @@ impl SharedHostState {
     }
 
     pub(crate) fn check_gate(&self, group: &GroupName) -> GateDecision {
-        let mut locked = self.lock();
+        let mut locked = self.0.locked.lock();
         locked.state.check_gate(group, self.now_ms())
     }
 
@@ -168,7 +166,7 @@ impl SharedHostState {
 
     /// Changes the evidence about components or the role. Unlike `change`, it is cheap enough for every probe.
     pub(crate) fn record_evidence(&self, record: impl FnOnce(&mut HostState, Moment)) {
-        let mut locked = self.lock();
+        let mut locked = self.0.locked.lock();
         record(&mut locked.state, self.now());
         let has_changed = locked.state.health_version() != locked.health_version;
         drop(locked);
@@ -222,7 +220,7 @@ impl SharedHostState {
     /// This does not wake the fencing supervisor, which sees the change on its next tick. The short delay affects only
     /// a component that is about to start.
     pub fn mark_assignments_confirmed(&self, groups: impl IntoIterator<Item = GroupName>) {
-        self.lock().state.mark_confirmed(groups);
+        self.0.locked.lock().state.mark_confirmed(groups);
     }
 
     /// Called by the supervisor on every tick. Detects process pauses and returns the current time.
@@ -257,7 +255,7 @@ impl SharedHostState {
     ) {
         let now = self.now();
         // Most probes find nothing new, and `change` visits every component of the host.
-        let is_repeated = self.lock().state.refresh_observation(key, health, &detail, stopped_under, now);
+        let is_repeated = self.0.locked.lock().state.refresh_observation(key, health, &detail, stopped_under, now);
         if !is_repeated {
             self.change(|state, now_ms| state.record_observation(key, health, detail, stopped_under, now_ms, now));
         }
@@ -265,7 +263,7 @@ impl SharedHostState {
 
     /// Call this before [`Self::record_health`], which wakes the sessions if the probe's description has changed too.
     pub fn record_repairable(&self, key: &ComponentKey, is_repairable: bool) {
-        self.lock().state.record_repairable(key, is_repairable);
+        self.0.locked.lock().state.record_repairable(key, is_repairable);
     }
 
     pub fn may_begin(&self, group: &GroupName, received_ms: Option<u64>) -> Result<(), Fault> {
@@ -332,7 +330,7 @@ impl SharedHostState {
     /// Counts an HTTP request for this host's role. The next regular heartbeat reports the result.
     pub(crate) fn record_role_request(&self, group: &str) {
         let now_ms = self.now_ms();
-        self.lock().state.record_role_request(group, now_ms);
+        self.0.locked.lock().state.record_role_request(group, now_ms);
     }
 
     /// Records why the policy files cannot be loaded. `None` means that they are valid.
@@ -387,12 +385,8 @@ impl SharedHostState {
         Moment(self.0.clock.now_unix_ms())
     }
 
-    fn lock(&self) -> MutexGuard<'_, LockedHostState> {
-        self.0.locked.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn with_state<T>(&self, reader: impl FnOnce(&HostState, u64) -> T) -> T {
-        let locked = self.lock();
+        let locked = self.0.locked.lock();
         // Read the clock while holding the lock. Otherwise another thread could store a timestamp that is later than
         // the time read here.
         reader(&locked.state, self.now_ms())
@@ -401,7 +395,7 @@ impl SharedHostState {
     /// Modifies the state, then notifies the coordinator sessions if the lease reports or component health have
     /// changed. Lease reports can also change just because time has passed.
     fn change<T>(&self, change: impl FnOnce(&mut HostState, u64) -> T) -> T {
-        let mut locked = self.lock();
+        let mut locked = self.0.locked.lock();
         let now_ms = self.now_ms();
         let result = change(&mut locked.state, now_ms);
         let (reports, health_version) = (locked.state.stable_lease_reports(now_ms), locked.state.health_version());

@@ -6,7 +6,8 @@ use baton_agent::{
     config::AgentConfig,
     policy::{Policy, PolicyFile},
 };
-use baton_platform::config::{keys_missing_from_sample, parse};
+use baton_platform::config::parse;
+use baton_test_kit::config::keys_missing_from_sample;
 
 const AGENT: &str = include_str!("../../../deploy/samples/agent.toml");
 const POLICY: &str = include_str!("../../../deploy/samples/policy.toml");

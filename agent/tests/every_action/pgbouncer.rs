@@ -14,6 +14,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use baton_action_kit::is_root;
 use baton_agent::{
     action::{ActionContext, ActionContextOptions},
     bind,
@@ -22,7 +23,6 @@ use baton_agent::{
     runner::ActionRunner,
     system::HostServiceEnvironment,
 };
-use baton_agent_host::action::test_support::is_root;
 use baton_model::{
     action::Action,
     group::ComponentProbe,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use baton_action_kit::ActionTestFixture;
 use baton_agent::probe::{HealthProbe, ProbeResult};
-use baton_agent_host::action::test_support::ActionTestFixture;
 use baton_model::{
     group::ComponentProbe,
     outcome::{TaskOutcome, TaskReport},

@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     io,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -23,6 +23,7 @@ use baton_platform::{
     random::RandomSource,
 };
 use maud::html;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 use crate::{
@@ -64,10 +65,6 @@ pub struct WebConsole {
 }
 
 /// Locks a mutex, ignoring poisoning. Locks are held briefly and never across an await.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl WebConsole {
     /// Creates the console for the given operator, and generates its secret base path.
     pub fn new(backend: Arc<dyn ConsoleBackend>, random: RandomSource, context: PageRenderContext) -> Arc<Self> {
@@ -108,7 +105,7 @@ impl WebConsole {
 
     /// Returns the URL path that logs the operator in. It can be used only once.
     pub fn login_path(&self) -> String {
-        format!("/once/{}", lock(&self.auth).login_token())
+        format!("/once/{}", self.auth.lock().login_token())
     }
 
     /// Serves requests until the console has been idle for [`IDLE_TIMEOUT`].
@@ -121,13 +118,13 @@ impl WebConsole {
     }
 
     async fn wait_until_idle(&self) {
-        while lock(&self.last_request).elapsed() < IDLE_TIMEOUT {
+        while self.last_request.lock().elapsed() < IDLE_TIMEOUT {
             tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         }
     }
 
     fn record_activity(&self) {
-        *lock(&self.last_request) = Instant::now();
+        *self.last_request.lock() = Instant::now();
     }
 
     /// Builds the HTTP router for all console URLs. The router can also be called directly, without a listening socket.
@@ -270,7 +267,7 @@ impl WebConsole {
         let path = request.uri().path();
         if is_local
             && !is_login_path(path)
-            && !lock(&self.auth).is_valid_key(path.split('/').nth(1).unwrap_or_default())
+            && !self.auth.lock().is_valid_key(path.split('/').nth(1).unwrap_or_default())
         {
             return Some((StatusCode::NOT_FOUND, invalid_url_error()));
         }
@@ -355,11 +352,11 @@ async fn login(
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     }
     let is_foreign = from.is_some_and(|Extension(ConnectInfo(peer))| peer_user::is_other_user(peer));
-    if is_foreign && lock(&console.auth).is_login_token(&token) {
+    if is_foreign && console.auth.lock().is_login_token(&token) {
         console.backend.print_line("Rejected a login attempt from another user of this machine.");
         return plain_not_found().await;
     }
-    let login_outcome = lock(&console.auth).login(&token, Instant::now());
+    let login_outcome = console.auth.lock().login(&token, Instant::now());
     let expired_response = |message: &str, remedy: &str| {
         (StatusCode::GONE, Fault::new(btn::LOGIN_URL_EXPIRED, message, remedy).to_string()).into_response()
     };

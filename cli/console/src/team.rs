@@ -8,7 +8,7 @@ use std::{
     fmt, fs, io,
     path::{Path, PathBuf},
     str::FromStr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use axum::{
@@ -20,6 +20,7 @@ use axum::{
 };
 use baton_model::outcome::Fault;
 use baton_platform::{ca::CERTIFICATE_FILE, identity::OperatorRole, os::LocalSocketListener, random::RandomSource};
+use parking_lot::Mutex;
 use tower::Service as _;
 
 use crate::{
@@ -93,7 +94,7 @@ impl TeamConsole {
     fn console_for(&self, headers: &HeaderMap) -> Result<Router, Fault> {
         let directory = self.find_identity(headers)?;
         let certificate = fs::read(directory.join(CERTIFICATE_FILE)).map_err(|error| unreadable(&directory, &error))?;
-        let mut consoles = self.consoles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut consoles = self.consoles.lock();
         if let Some((_, console)) = consoles.get(&directory).filter(|(known, _)| *known == certificate) {
             return Ok(console.clone());
         }

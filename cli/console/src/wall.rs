@@ -3,11 +3,7 @@
 //! Because anyone can connect, the server must never accept a command or show more than [`crate::page::wall`] does. All
 //! connected screens share one status request to the coordinators. No request is sent while no screen is connected.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -19,6 +15,7 @@ use axum::{
 };
 use baton_model::outcome::Fault;
 use baton_status::view::SystemStatusView;
+use parking_lot::Mutex;
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, watch},
@@ -96,7 +93,7 @@ impl WallDisplayServer {
 
     /// Returns the in-flight or recently completed status request, or starts a new one.
     fn shared_status(&self) -> watch::Receiver<Option<SystemStatusResult>> {
-        let mut last_request = self.last_request.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_request = self.last_request.lock();
         // Reuse the last status request if it is still in flight, or if its response is recent. `has_changed()` returns
         // `Ok` while the request is in flight, because the request's task still holds the sender.
         let is_reusable = |last_request: &&CoalescedStatusRequest| {

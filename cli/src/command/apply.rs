@@ -18,6 +18,7 @@ use baton_status::{
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use super::{
     CliSession, check,
@@ -51,6 +52,7 @@ pub struct ApplyArgs {
 }
 
 /// The JSON output: the coordinators' response, and what the CLI adds to it.
+#[skip_serializing_none]
 #[derive(Serialize)]
 struct ApplyOutput<'a> {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -58,9 +60,7 @@ struct ApplyOutput<'a> {
     #[serde(flatten)]
     view: &'a ApplyResultView,
     /// Set for a dry run. False if the coordinators are too old to send the stored files.
-    #[serde(skip_serializing_if = "Option::is_none")]
     diff_available: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     diffs: Option<&'a [GroupDiff]>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Value>,

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use baton_model::passwords::{effective_key, mask_value};
 use serde::Serialize;
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 pub type Mapping = serde_json::Map<String, Value>;
 
 /// A key that was added, removed or given another value.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct KeyChange {
     /// The key, preceded by the keys of the mappings that contain it.
     pub path: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub old: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub new: Option<Value>,
 }
 

@@ -7,6 +7,7 @@ use baton_model::{
 };
 use baton_status::view::{GroupView, LastPrimaryChangeView, RunbookView};
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 
 use super::{
     style::{OutputStyle, TextColor},
@@ -15,14 +16,13 @@ use super::{
 };
 
 /// The drill status of one runbook that moves the primary role.
+#[skip_serializing_none]
 #[derive(Debug, Serialize)]
 pub struct FailoverDrillTableRow {
     pub group: GroupName,
     pub runbook: RunbookName,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub practised: Option<LastPrimaryChangeView>,
     /// The start of the group's next drill, if one is scheduled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Moment>,
 }
 

@@ -22,6 +22,7 @@ use baton_model::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{connection_check::CoordinatorConnectivityReport, level::FeatureLevel, state::DrillFailback};
 
@@ -57,6 +58,7 @@ impl DefinitionSource {
 }
 
 /// The parts of a group's configuration that the engine needs. The planner reads the rest from the source files.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupDefinition {
     pub members: BTreeSet<MemberName>,
@@ -66,12 +68,9 @@ pub struct GroupDefinition {
     pub source: DefinitionSource,
     pub runbooks: BTreeMap<RunbookName, DefinitionSource>,
     /// Set if automatic failover is enabled. The engine rejects an automatic failover that violates these settings.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<AutomaticFailoverRule>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<GroupLeaseSettings>,
     /// Set if the group has a `replication` section. Since feature level 7.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<Box<ReplicationRule>>,
     /// The groups that this group needs. Since feature level 7.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -145,15 +144,14 @@ impl TaskSelector {
 }
 
 /// An alert that has persisted long enough to be reported. An alert is a problem that needs an operator's attention.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RaisedAlert {
     pub key: String,
     pub grade: NotificationSeverity,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupName>,
     pub since: Moment,
     pub says: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
 }
 

@@ -24,6 +24,7 @@ use baton_status::view::RollbackRecord;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::{
     command::{GroupDefinition, GroupLeaseSettings, ProposalResult},
@@ -91,6 +92,7 @@ pub const REVOKED_MAX: usize = 4096;
 /// Maximum number of removed groups that are tracked.
 pub const REMOVED_MAX: usize = 4096;
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicatedState {
     /// Index of the last entry applied.
@@ -121,11 +123,9 @@ pub struct ReplicatedState {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub site_moves: Vec<SiteMove>,
     /// The access rules. If unset, certificates alone determine access. Since feature level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<Arc<AccessRules>>,
     /// The notification configuration and open alerts. Unset until a notification file has been applied. Since feature
     /// level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notices: Option<NotificationState>,
     pub requests: VecDeque<(String, ProposalResult)>,
     pub audit: AuditTrailHead,

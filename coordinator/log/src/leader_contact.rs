@@ -3,10 +3,10 @@
 //! A leader confirms its leadership with appends to a majority, and every election needs a vote from that majority. No
 //! earlier leader can therefore have been confirmed after the latest contact of any voter, the candidate included.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::Instant;
+use parking_lot::Mutex;
 
 /// This node's contact with leaders.
 pub(crate) struct LeaderContact<I>(Mutex<ContactTimes<I>>);
@@ -24,28 +24,24 @@ impl<I: Instant> LeaderContact<I> {
         Self(Mutex::new(ContactTimes { own: I::now(), election: None }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, ContactTimes<I>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Call this before the append is sent or processed, so that no later vote can omit it.
     pub(crate) fn record_append(&self) {
-        self.lock().own = I::now();
+        self.0.lock().own = I::now();
     }
 
     pub(crate) fn silent_for(&self) -> Duration {
-        self.lock().own.elapsed()
+        self.0.lock().own.elapsed()
     }
 
     /// Records a vote for this node. Neither the voter nor this node has had contact with a leader for `silent_for`.
     pub(crate) fn record_vote(&self, term: u64, silent_for: Duration) {
-        let (mut times, contact) = (self.lock(), I::now() - silent_for);
+        let (mut times, contact) = (self.0.lock(), I::now() - silent_for);
         times.election = times.election.max(Some((term, contact)));
     }
 
     /// How long ago a leader of a term before `term` can last have been confirmed. Zero if no vote was needed.
     pub(crate) fn silent_before(&self, term: u64) -> Duration {
-        let election = self.lock().election.filter(|(elected, _)| *elected == term);
+        let election = self.0.lock().election.filter(|(elected, _)| *elected == term);
         election.map_or(Duration::ZERO, |(_, contact)| contact.elapsed())
     }
 }

@@ -6,11 +6,12 @@
 //! the rollback and stays out of the cluster until its data directory is emptied.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use baton_proto::v1::RaftRoute;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
@@ -103,7 +104,7 @@ impl RaftPeerValidator {
     }
 
     pub(crate) fn former_member_called_within(&self, window: Duration) -> bool {
-        self.lock().former_member_called.is_some_and(|at| at.elapsed() < window)
+        self.observations.lock().former_member_called.is_some_and(|at| at.elapsed() < window)
     }
 
     /// Builds the routing header for an outgoing RPC. Fails if this node's disk was rolled back.
@@ -166,7 +167,7 @@ impl RaftPeerValidator {
             }
             // Another node is now the leader, so drop the acknowledgements and quarantine records from this node's time
             // as leader. If a peer should still be quarantined, it will reject the next RPC and be recorded again.
-            self.lock().acknowledged.clear();
+            self.observations.lock().acknowledged.clear();
             self.retain(|id, reason| {
                 id != self.node_id && id != route.from && reason != PeerQuarantineReason::RolledBack
             });
@@ -178,7 +179,7 @@ impl RaftPeerValidator {
         let ids = [DiskOrClusterId::from_wire(&route.from_disk), Some(lineage.unwrap_or(DiskOrClusterId::NO_LINEAGE))];
         let is_former_member = ids.into_iter().flatten().any(|id| self.store.was_replaced(id));
         if is_former_member {
-            self.lock().former_member_called = Some(Instant::now());
+            self.observations.lock().former_member_called = Some(Instant::now());
             // This cluster was restored from a backup but has not taken over yet, and the old cluster may still be
             // healthy. Telling the sender that it was replaced would stop it. So reply as if this node had only lost
             // its disk.
@@ -224,12 +225,12 @@ impl RaftPeerValidator {
 
     /// The highest index that the follower has acknowledged to this node as the leader of this term.
     pub(crate) fn acknowledged(&self, id: u64, term: u64) -> Option<u64> {
-        self.lock().acknowledged.get(&id).filter(|(known, _)| *known == term).map(|(_, index)| *index)
+        self.observations.lock().acknowledged.get(&id).filter(|(known, _)| *known == term).map(|(_, index)| *index)
     }
 
     /// Records that the follower has persisted the entry at `index`.
     pub(crate) fn acknowledge(&self, id: u64, term: u64, index: u64) {
-        let mut observations = self.lock();
+        let mut observations = self.observations.lock();
         let known = observations.acknowledged.entry(id).or_default();
         *known = (*known).max((term, index));
     }
@@ -270,10 +271,6 @@ impl RaftPeerValidator {
     /// Returns whether the quarantine of node `id` is permanent, so that no later RPC can lift it.
     fn is_final(&self, id: u64, reason: PeerQuarantineReason) -> bool {
         id == self.node_id && matches!(reason, PeerQuarantineReason::LeftBehind | PeerQuarantineReason::RolledBack)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, RaftPeerObservations> {
-        self.observations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,11 +4,12 @@
 //! rely on contact with the leader alone: if both are cut off from the majority, the leader still keeps sending to it.
 //! The age is used for display and checks only, never for elections.
 
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{AsyncRuntime, Instant, Raft, ServerState};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::application::RaftApplication;
@@ -102,7 +103,7 @@ impl<I: Instant> QuorumConfirmationTracker<I> {
     }
 
     fn lock_and_advance(&self) -> MutexGuard<'_, LatestQuorumConfirmations<I>> {
-        let mut confirmations = self.confirmations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut confirmations = self.confirmations.lock();
         let applied = *self.applied.borrow();
         if let Some(confirmation) = confirmations.pending.filter(|confirmation| confirmation.committed <= applied) {
             confirmations.pending = None;

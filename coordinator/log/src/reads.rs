@@ -3,8 +3,9 @@
 //! A read may only join a confirmation that has not started yet. A confirmation that is already running may predate a
 //! commit that the read must see.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OnceCell, Semaphore};
 
 /// Maximum number of leadership confirmations in flight. Up to this many linearizable reads never wait for each other.
@@ -43,7 +44,7 @@ impl<T: Clone> LinearizableReadBatcher<T> {
     }
 
     fn next(&self) -> MutexGuard<'_, Option<LeadershipConfirmationRound<T>>> {
-        self.next.lock().unwrap_or_else(PoisonError::into_inner)
+        self.next.lock()
     }
 }
 

@@ -4,10 +4,7 @@
 //! The dispatch loop must not wait for responses, so each check runs in its own task. The same check never runs twice
 //! concurrently. The responses become part of the log entry, and the decision is made when the entry is applied.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use baton_engine::{
     command::LogCommand,
@@ -16,6 +13,7 @@ use baton_engine::{
 use baton_log::RaftLog;
 use baton_model::ids::{RunId, StepId};
 use baton_platform::supervisor::spawn_child;
+use parking_lot::Mutex;
 
 use crate::{
     peers::reachability::ReachabilityPoller,
@@ -49,7 +47,7 @@ struct InFlightCheckGuard {
 
 impl Drop for InFlightCheckGuard {
     fn drop(&mut self) {
-        self.list.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.key);
+        self.list.lock().remove(&self.key);
     }
 }
 
@@ -75,7 +73,7 @@ impl PeerCoordinatorChecks {
                 })
             });
             if !agreed {
-                if !checks.logged_disagreements.lock().unwrap_or_else(PoisonError::into_inner).insert(due.clone()) {
+                if !checks.logged_disagreements.lock().insert(due.clone()) {
                     return;
                 }
                 tracing::warn!(run = %due.run, clocks = ?survey.clocks, "maintenance window is open by the local clock, but a majority of coordinators has not \
@@ -103,7 +101,7 @@ impl PeerCoordinatorChecks {
 
     /// Marks a check as in flight until the guard is dropped. Returns `None` if the same check is already in flight.
     fn try_start(&self, key: PeerCoordinatorCheckId) -> Option<InFlightCheckGuard> {
-        let mut list = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = self.in_flight.lock();
         list.insert(key.clone()).then(|| InFlightCheckGuard { list: self.in_flight.clone(), key })
     }
 

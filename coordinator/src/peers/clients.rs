@@ -7,7 +7,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -18,6 +18,7 @@ use baton_platform::{
     address::HostPort,
     tls::{ConnectedCoordinatorName, MtlsConnector},
 };
+use parking_lot::Mutex;
 use tonic::transport::Channel;
 
 use crate::state::replica::StateReplica;
@@ -38,7 +39,7 @@ impl PeerClients {
     /// Every Raft member except this one. Members that are only listed in the configuration are ignored.
     pub fn all(&self) -> Vec<PeerClient> {
         let status = self.log.status();
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock();
         cache.retain(|id, _| status.members.contains_key(id));
         let others = status.members.iter().filter(|(id, _)| **id != status.node_id);
         let others = others.filter_map(|(id, member)| {

@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use baton_log::{RaftLog, RaftNode, node_id::member_number};
 use baton_platform::{address::HostPort, tls::MtlsConnector};
 use baton_proto::v1::{Greeting, coordinators_client::CoordinatorsClient};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -49,7 +50,7 @@ pub struct PeerAnnouncements(Arc<Mutex<BTreeMap<String, PeerAnnouncement>>>);
 
 impl PeerAnnouncements {
     pub fn record(&self, name: &str, message: Greeting) {
-        let mut announcements = self.lock();
+        let mut announcements = self.0.lock();
         if announcements.len() >= MAX_ANNOUNCEMENTS {
             announcements.retain(|_, announcement| announcement.at.elapsed() < ANNOUNCEMENT_TTL);
         }
@@ -60,17 +61,13 @@ impl PeerAnnouncements {
     }
 
     pub fn recent(&self) -> Vec<PeerAnnouncement> {
-        self.lock().values().filter(|announcement| announcement.at.elapsed() < ANNOUNCEMENT_TTL).cloned().collect()
+        self.0.lock().values().filter(|announcement| announcement.at.elapsed() < ANNOUNCEMENT_TTL).cloned().collect()
     }
 
     /// Returns the address that the named peer last announced, even if that announcement has expired. Expiry is normal,
     /// because a peer stops announcing once its address is in the Raft log.
     pub fn address_of(&self, name: &str) -> Option<String> {
-        self.lock().get(name).map(|announcement| announcement.message.address.clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, PeerAnnouncement>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().get(name).map(|announcement| announcement.message.address.clone())
     }
 }
 

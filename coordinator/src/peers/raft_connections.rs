@@ -3,12 +3,10 @@
 //! Raft itself connects a follower to its peers only for an election. If a peer had begun to refuse new connections by
 //! then, the follower could not become the leader.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use baton_log::RaftLog;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::state::replica::StateReplica;
@@ -23,7 +21,7 @@ pub struct RaftConnectionMonitor(Arc<Mutex<Vec<String>>>);
 impl RaftConnectionMonitor {
     /// The names of the voters that did not respond to the last ping.
     pub fn unreachable_voters(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     pub async fn run(self, log: RaftLog<StateReplica>, stop: CancellationToken) {
@@ -31,7 +29,7 @@ impl RaftConnectionMonitor {
             loop {
                 tokio::time::sleep(PING_INTERVAL).await;
                 let unreachable = log.find_unreachable_voters().await;
-                *self.0.lock().unwrap_or_else(PoisonError::into_inner) = unreachable;
+                *self.0.lock() = unreachable;
             }
         };
         stop.run_until_cancelled(pinging).await;

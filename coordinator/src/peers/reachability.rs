@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use baton_platform::{clock::Clock, identity::Identity, tls::ReloadableTlsIdentit
 use baton_proto::v1::{ReachedReply, ReachedRequest, coordinators_client::CoordinatorsClient};
 use baton_wire::{assignment, length::COMPONENT_REPORTS_BYTES_MAX};
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -123,25 +124,13 @@ impl ReachabilityPoller {
         agents.filter_map(|agent| HostName::new(agent.name().as_str()).ok()).collect()
     }
 
-    fn peer_clocks(&self) -> MutexGuard<'_, PeerClocks> {
-        self.peer_clocks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn round_trips(&self) -> MutexGuard<'_, PeerRoundTrips> {
-        self.round_trips.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn missing_agents(&self) -> MutexGuard<'_, MissingAgentTracker> {
-        self.missing_agents.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn own_clock(&self) -> ClockReading {
         ClockReading { wall: Moment(self.clock.now_unix_ms()), monotonic_ms: self.clock.monotonic_ms() }
     }
 
     /// The time that a majority of the coordinators' clocks has reached. `None` until enough of them have been read.
     pub fn majority_time(&self) -> Option<Moment> {
-        self.peer_clocks().majority_time(self.own_clock())
+        self.peer_clocks.lock().majority_time(self.own_clock())
     }
 
     /// Reads the peers' clocks once.
@@ -170,7 +159,7 @@ impl ReachabilityPoller {
     ) -> Vec<(PeerClient, ReachedReply)> {
         let (others, voters) = (self.peer_clients(), self.voters());
         let voting = others.iter().filter(|peer| peer.is_voter).map(|peer| peer.name.clone()).collect();
-        self.peer_clocks().set_voters(voting, voters);
+        self.peer_clocks.lock().set_voters(voting, voters);
         let requests = others.into_iter().map(|peer| async move {
             let sent_ms = self.clock.monotonic_ms();
             let reply = peer.call(short_timeout, query_reached_hosts(peer.clone(), request));
@@ -178,8 +167,8 @@ impl ReachabilityPoller {
                 Some(limit) => tokio::time::timeout(limit, reply).await.ok()??,
                 None => reply.await?,
             };
-            self.peer_clocks().record(&peer.name, Moment(reply.now_unix_ms), sent_ms, self.clock.monotonic_ms());
-            self.round_trips().record(&peer.name, sent_ms, self.clock.monotonic_ms(), self.log.heartbeat_ms());
+            self.peer_clocks.lock().record(&peer.name, Moment(reply.now_unix_ms), sent_ms, self.clock.monotonic_ms());
+            self.round_trips.lock().record(&peer.name, sent_ms, self.clock.monotonic_ms(), self.log.heartbeat_ms());
             Some((peer, reply))
         });
         join_all(requests).await.into_iter().flatten().collect()
@@ -274,7 +263,7 @@ impl ReachabilityPoller {
         let errors = errors.chain(own_error.as_deref().map(|error| (&self.local_name, error.as_str())));
         let identity_errors =
             errors.filter_map(|(name, error)| Some((name.clone(), parse_identity_error(error)?))).collect();
-        let mut clock_skews = self.peer_clocks().skews(&self.local_name, self.own_clock());
+        let mut clock_skews = self.peer_clocks.lock().skews(&self.local_name, self.own_clock());
         clock_skews.retain(|name, _| *name == self.local_name || replies.iter().any(|(peer, _)| peer.name == *name));
         // A coordinator without a site sends an empty text, which is not a name.
         let sites = replies.iter().filter_map(|(peer, reply)| Some((peer.name.clone(), reply.site.parse().ok()?)));
@@ -327,7 +316,7 @@ impl ReachabilityPoller {
         }
         let members = self.log.status().members;
         let levels = MemberFeatureLevels::of(members.values().map(|member| member.node.name.as_str()), &levels);
-        let missing_agents = self.missing_agents().record(&connected_hosts, self.clock.monotonic_ms());
+        let missing_agents = self.missing_agents.lock().record(&connected_hosts, self.clock.monotonic_ms());
         ReachabilitySnapshot {
             connected_hosts,
             learner_hosts,
@@ -343,7 +332,7 @@ impl ReachabilityPoller {
             stalled_disks,
             trusted_cas,
             clock_skews,
-            slow_round_trips: self.round_trips().slow(),
+            slow_round_trips: self.round_trips.lock().slow(),
             revoked_hosts: self.revoked_hosts(),
             levels,
             sites,

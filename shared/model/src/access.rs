@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::ids::{GroupName, HostName, OperatorName, RunbookName};
 
@@ -22,18 +23,16 @@ pub struct AccessRules {
 }
 
 /// The maximum permissions of a user or program.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Right")]
 pub struct OperatorPermissions {
     pub role: OperatorRole,
     /// The groups that the operator may view and use; `*` is a wildcard. Default: all groups.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups: Option<Vec<WildcardNamePattern>>,
     /// The hosts that may be part of this operator's groups. Default: any host that no other group uses.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hosts: Option<Vec<WildcardNamePattern>>,
     /// The runbooks that the operator may start and control. Default: all runbooks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbooks: Option<Vec<WildcardNamePattern>>,
     /// Whether this operator is a person. Set to false for a script: it then cannot answer prompts, approve runs or
     /// accept data loss.
@@ -41,7 +40,6 @@ pub struct OperatorPermissions {
     pub person: bool,
     /// The name of another certificate that belongs to the same person. This prevents the person from starting a run
     /// under one name and approving it under the other.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub same_as: Option<OperatorName>,
 }
 

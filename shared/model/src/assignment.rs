@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::{
     fence::FencingToken,
@@ -44,6 +45,7 @@ pub struct RoleAssignmentList {
 }
 
 /// A host's role in one group, with the components and lease that the agent must manage. All templates are resolved.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RoleAssignment {
     pub group: GroupName,
@@ -51,7 +53,6 @@ pub struct RoleAssignment {
     /// The Raft log index that this role assignment reflects. The agent rejects an older role assignment.
     pub index: u64,
     /// The member that this host belongs to; `None` for a shared host.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
     pub part: HostRole,
     /// True if the host is giving up the primary role because of a forced failover. In that case, the agent kills any
@@ -59,7 +60,6 @@ pub struct RoleAssignment {
     #[serde(default, skip_serializing_if = "is_false")]
     pub forced: bool,
     /// Set if the group sets `automatic.unreachable_after`. Older agents ignore this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fast_detection: Option<FastFailureDetection>,
     /// In failsafe mode, the standbys that must all flush a heartbeat record for the primary to extend its own lease.
     /// The record is written to the server of the component that uses `pg.stop`. Older agents ignore this field.
@@ -70,7 +70,6 @@ pub struct RoleAssignment {
     pub supervision: SupervisionSettings,
     /// The group's lease settings, if any. Standbys receive them too: if the group uses a lease, a standby's agent must
     /// also reject coordinator commands that are too old.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
     pub components: Vec<AssignedComponent>,
 }
@@ -262,6 +261,7 @@ pub enum HttpEndpointState {
 }
 
 /// A host's lease state for one group, sent with each heartbeat.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseReport {
     pub group: GroupName,
@@ -275,11 +275,9 @@ pub struct LeaseReport {
     pub quiet: bool,
     /// Why this agent would be unable to stop its primary-only services when its lease expires. If set, the host cannot
     /// be assumed fenced when it is unreachable. Older agents do not send this.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unable: Option<String>,
     /// Warnings about primary-only services that start at boot even on a standby, and about the agent's disk. They share
     /// this field because older coordinators also raise its text as an alert. Not sent by older agents.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starts_at_boot: Option<String>,
     /// True if the agent has not yet checked whether it can stop its primary-only services. This happens just after the
     /// agent starts, or after such a service is added. If the host becomes unreachable before the check is done, the
@@ -287,13 +285,10 @@ pub struct LeaseReport {
     #[serde(default, skip_serializing_if = "is_false")]
     pub untried: bool,
     /// Software on this host that is older than the agent supports. Not sent by older agents.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
     /// Why the agent cannot load its policy files. Older agents never send it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_error: Option<String>,
     /// `None` from older agents, and while it is unclear whether the endpoint is polled for this group.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_endpoint: Option<HttpEndpointState>,
     /// The agent is exiting, and asks to leave the components running.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -301,7 +296,6 @@ pub struct LeaseReport {
     /// The agent has stored a suspension, and does not enforce the lease.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_suspended: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub emergency: Option<EmergencyControl>,
 }
 

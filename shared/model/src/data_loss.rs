@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::{
     database::{FailoverSamples, SELF_DESCRIBING},
@@ -188,16 +189,14 @@ impl JsonSchema for Lsn {
 }
 
 /// The last observed position of a database on the old primary or on the target.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaPosition {
     /// The instance name, if it was ever reported.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<String>,
     /// The host that this position was sampled from. `None` if no host ever responded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
     /// When this replica was last sampled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Moment>,
     /// The old primary's end-of-log LSN, or the target's hardened LSN.
     pub log: ObservedOrUnknown<Lsn>,

@@ -3,6 +3,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{
     data_loss::DataLossAcceptance,
@@ -14,6 +15,7 @@ use crate::{
 };
 
 /// The summary of a finished run, about 250 bytes.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FinishedRunSummary {
     /// The run's number in its group.
@@ -30,13 +32,10 @@ pub struct FinishedRunSummary {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped_failure: bool,
     /// The member that became primary; absent if the role did not move.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<MemberName>,
     /// The downtime; absent if it was not measured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// The maximum time span of commits that the run lost. `None` if it is unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<TimeSpan>,
 }
 

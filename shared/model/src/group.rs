@@ -12,6 +12,7 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::ids::{ComponentName, GroupName, HostName, HostRole, MemberName, RunbookName, SampleName, SiteName};
 
@@ -55,6 +56,7 @@ pub use sample::{HostSampleDefinition, SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX};
 pub use window::{DayOfWeek, MaintenanceWindow, TimeOfDay, TimeZoneName};
 
 /// A group file.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Group {
@@ -64,7 +66,6 @@ pub struct Group {
     #[serde(default)]
     pub description: String,
     /// The name of the software product that this group's runbooks were written for, e.g. `horizon-daas`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub product: Option<String>,
     /// The members that can hold the primary role. At least one is required.
     pub members: BTreeMap<MemberName, GroupMember>,
@@ -99,16 +100,12 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub alike: BTreeMap<SampleName, ConfigDriftCheckDefinition>,
     /// How often Baton checks that the runbooks are ready to run. Default: every 15m.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<RunbookReadinessCheckSchedule>,
     /// The group's recovery objectives (RTO and RPO). Reports compare each role change with them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objective: Option<RecoveryObjective>,
     /// The schedule for failover drills.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drills: Option<DrillSchedule>,
     /// The schedule for rehearsals.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<crate::rehearsal::RehearsalSchedule>,
     /// Maintenance windows by name.
     #[serde(default)]
@@ -120,14 +117,11 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stateless: bool,
     /// The automatic failover policy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<AutomaticFailoverSetting>,
     /// The primary's lease. If the coordinators do not renew the lease before it expires, the primary stops its
     /// primary-only (`exclusive`) components.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
     /// Makes the coordinators manage synchronous replication and verify each promotion.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<ManagedReplication>,
     /// The groups that this group needs, such as its database. A site move stops this group before they move and starts
     /// it afterwards. Steps can read their primaries as `dependencies.GROUP`.

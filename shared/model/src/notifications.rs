@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::{
     action::http::HttpHeaders,
@@ -30,6 +31,7 @@ pub use webhook::WebhookFormat;
 pub const CHANNELS_MAX: usize = 32;
 
 /// The notification configuration file.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NotificationConfig {
@@ -40,10 +42,8 @@ pub struct NotificationConfig {
     pub channels: BTreeMap<ChannelName, NotificationChannel>,
     /// An external dead man's switch. It can alert you when the coordinators have no leader and therefore cannot send
     /// notifications.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alive: Option<DeadMansSwitch>,
     /// The URL of the team console. Each notification then links to its run or group.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console: Option<String>,
 }
 
@@ -76,46 +76,37 @@ fn default_interval() -> TimeSpan {
 }
 
 /// A notification channel: a `webhook`, a `program` or `mail`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Channel")]
 pub struct NotificationChannel {
     /// An HTTP or HTTPS URL that receives each notification as JSON.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<TextWithSecrets>,
     /// A program on the coordinators, with its arguments. It receives each notification as JSON on standard input.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<Vec<String>>,
     /// Recipient email addresses.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mail: Option<Vec<String>>,
     /// The SMTP server, as HOST:PORT.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
     /// The sender address. Default: baton@ followed by the first recipient's domain.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sender: Option<String>,
     /// The SMTP user name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<TextWithSecrets>,
     /// The webhook's payload format.
     #[serde(default, skip_serializing_if = "WebhookFormat::is_plain")]
     pub form: WebhookFormat,
     /// A custom webhook body, used instead of the format selected by `form`. It may contain notification fields, such
     /// as ${notice.says} for the message or ${notice.chat_text} for a chat, and secrets.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<Value>,
     /// Additional HTTP headers for the webhook. Their values may contain secrets.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: HttpHeaders,
     /// The webhook signing key, as in Standard Webhooks. For pagerduty, the integration key; for opsgenie, the API key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<TextWithSecrets>,
     /// The previous webhook signing key. During key rotation, webhooks are signed with both keys until the receiver has
     /// switched.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_secret: Option<TextWithSecrets>,
     /// The minimum severity to send.
     #[serde(default = "default_severity")]
@@ -124,7 +115,6 @@ pub struct NotificationChannel {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<GroupName>,
     /// Quiet hours, during which only critical notifications are sent. The others are sent afterwards.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quiet: Option<MaintenanceWindow>,
 }
 

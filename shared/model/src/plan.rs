@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::{
     action::ActionSpec,
@@ -157,6 +158,7 @@ impl PlanStage {
     }
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PlanStep {
     pub id: StepId,
@@ -169,33 +171,26 @@ pub struct PlanStep {
     pub on_failure: StepFailurePolicy,
     pub unreachable: UnreachableHostPolicy,
     /// Maximum number of hosts that run the step concurrently. Unlimited if absent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallel: Option<u32>,
     /// The variable through which later steps read this step's result. If the step runs on one host, the variable holds
     /// the result. Otherwise it maps each host to its result.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub register: Option<String>,
     /// The name under which the step's result is stored in the group's state, so that it outlives the run. Runbooks
     /// read it as `facts.NAME`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<String>,
     /// If the runbook step has a `for` loop, the list element that this copy of the step handles. Expressions read it
     /// as `item`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<Value>,
     /// The maintenance window that must be open before this step can start. The steps that run in parallel with it wait
     /// too.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<StepMaintenanceWindow>,
     /// Set if this step is a precheck that must pass before the run is created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<BlockingPrecheck>,
     /// The tasks that `abort` runs to undo this step, if the role has not been transferred yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undo: Vec<PlannedTask>,
     /// Set if the runbook declares that this step destroys the data of the member it runs on. Not used until the
     /// cluster reaches feature level 7, because older coordinators do not support this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overwrite: Option<DataOverwriteDeclaration>,
     /// Whether the step relies on changes made by earlier steps. A dry run does not make those changes, so this step is
     /// allowed to fail in a dry run. Not used until the cluster reaches feature level 7, because older coordinators do
@@ -203,7 +198,6 @@ pub struct PlanStep {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_earlier_steps: bool,
     /// The name of the step's independent sequence. Since feature level 8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub independent: Option<String>,
 }
 
@@ -262,6 +256,7 @@ pub struct BlockingPrecheck {
 }
 
 /// The operation that a step performs.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "work")]
 pub enum StepOperation {
@@ -273,7 +268,6 @@ pub enum StepOperation {
         /// move again.
         detach_old: bool,
         /// The reason for detaching the old primary.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         because: Option<PlanDisplayText>,
     },
     /// Marks the member as a valid standby again.
@@ -296,7 +290,6 @@ pub enum StepOperation {
         from: u32,
         /// The name that an operator passes to `--override` to bypass this check for one run. Without a name, the check
         /// cannot be overridden.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         guard: Option<String>,
     },
     /// Waits for an operator's confirmation. The text is a template, and may refer to the results of earlier steps.

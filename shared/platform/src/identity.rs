@@ -14,7 +14,7 @@ pub(crate) use certificate::{CertificateDetails, contents, description, format_u
 pub use certificate::{CertificateIdentityError, CertificateValidity, of_certificate, read_certificate};
 pub use name::{IdentityName, IdentityNameError};
 pub(crate) use peer::reject_revoked;
-pub use peer::{PeerAuthError, of_extensions, of_request, require_agent, require_coordinator, require_operator};
+pub use peer::{PeerAuthError, of_request, require_agent, require_coordinator, require_operator};
 pub use revocation::{
     CertificateSubject, ReplacementTime, RevocationId, RevocationIdError, RevocationList, SubjectParseError,
 };

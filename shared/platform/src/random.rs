@@ -2,8 +2,9 @@
 //!
 //! Decision logic never generates random numbers. It takes them as a parameter.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 
@@ -57,7 +58,7 @@ impl RandomSource {
 
     fn with<T>(&self, draw: impl FnOnce(&mut StdRng) -> T) -> T {
         // A poisoned lock is harmless: any generator state is valid.
-        draw(&mut self.generator.lock().unwrap_or_else(PoisonError::into_inner))
+        draw(&mut self.generator.lock())
     }
 }
 

@@ -3,10 +3,11 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use rustls::RootCertStore;
 
 /// How long the CA certificates are cached.
@@ -16,7 +17,7 @@ const CACHE_TTL: Duration = Duration::from_secs(60);
 /// hundred. On Windows some public CAs may be missing, because it downloads them only when its own programs need them.
 pub fn roots() -> io::Result<Arc<RootCertStore>> {
     static CACHE: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
-    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = CACHE.lock();
     if let Some((then, roots)) = cache.as_ref()
         && then.elapsed() < CACHE_TTL
     {

@@ -12,6 +12,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
 };
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use self::remedy::{adopt_command, can_run_on, recovery_command, status_command};
 use crate::{
@@ -67,20 +68,18 @@ const GATE_ALERT_DELAY: TimeSpan = TimeSpan::from_secs(300);
 const TWO_ACTIVE: &str = "TWO ACTIVE";
 
 /// An open problem that needs an operator's attention.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
     /// A stable identifier for the alert's lifetime: `orders/run`, `orders/member/db1`.
     pub key: String,
     pub grade: AlertSeverity,
     /// The group that the alert is about. `None` for alerts about the coordinators.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupName>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
     /// The message, without a final period.
     pub says: String,
     /// A suggested command; `…` marks values that the operator must fill in.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
 }
 

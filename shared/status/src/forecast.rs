@@ -9,6 +9,7 @@ use baton_model::{
     time::TimeSpan,
 };
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// What is lost. Each scope includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -73,36 +74,29 @@ pub struct LossForecast {
 }
 
 /// The best way to restore the service after a loss.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForecastOutcome {
     pub recovery: Recovery,
     /// The coordinators lose their quorum. An operator must restore it before anything else can happen.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loses_quorum: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbook: Option<RunbookName>,
     /// The new primary. `None` if the runbook restarts the current one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<MemberName>,
     /// The command for a manual recovery; `…` marks values that the operator must fill in.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_loss: Option<DataLoss>,
     /// The target's replication lag, if it is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<TimeSpan>,
     /// The expected downtime. An operator's delay comes on top.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub downtime: Option<TimeSpan>,
     /// Whether an earlier run has timed the steps. Otherwise `downtime` is a lower bound.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub timed: bool,
     /// Why the outcome is not better.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// A condition of the outcome that Baton cannot check.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assumes: Option<String>,
 }
 

@@ -18,6 +18,7 @@ use baton_model::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::alert::{self, Alert};
 
@@ -72,6 +73,7 @@ pub use stale::StaleStateView;
 pub use states::{AutoFailoverMode, MemberStanding, RunPhaseView};
 
 /// A plan together with the dry-run results from its hosts.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlanView {
     pub plan: ExecutionPlan,
@@ -83,7 +85,6 @@ pub struct PlanView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_at_risk: Vec<String>,
     /// The data-loss estimate, if the run can lose data.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bill: Option<DataLossEstimate>,
     pub observations: Vec<TaskDryRunResult>,
     /// Warnings to show before the start, such as unreachable hosts or prechecks that would fail now.
@@ -96,7 +97,6 @@ pub struct PlanView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blockers: Vec<Fault>,
     /// Set if the access file does not allow the caller to start this plan. Holds the reason.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
 
@@ -107,17 +107,17 @@ impl PlanView {
     }
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskDryRunResult {
     pub step: StepId,
     pub host: HostName,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observation: Option<DryRunObservation>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
 }
 
 /// One row in the output of `baton runs`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunSummary {
     pub id: RunId,
@@ -129,14 +129,12 @@ pub struct RunSummary {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
     pub started: ChangeAuthor,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Moment>,
     /// The run has finished, successfully or not.
     pub over: bool,
     /// The run is waiting for an operator: it is halted, or a step needs confirmation.
     pub waiting: bool,
     /// When the run started waiting for an operator.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
     /// Whether the run has changed anything so far: it has transferred the primary role, or may have modified a host.
     /// Always false once the run has finished.
@@ -146,22 +144,16 @@ pub struct RunSummary {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub until_window: bool,
     /// The site move that started the run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site_move: Option<SiteMoveId>,
     /// Set while the run is paused, or waits for other groups of its site move.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gate: Option<GateView>,
     /// The step before which the run is paused or will pause.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_before: Option<StepId>,
     /// What started the run. Older coordinators omit it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trigger: Option<RunTriggerKind>,
     /// The member for which a repair was started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repaired_member: Option<MemberName>,
     /// Set if the plan transfers the primary role.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<RoleTransferView>,
 }
 
@@ -176,12 +168,12 @@ impl RunSummary {
 }
 
 /// The output of `baton show` and `baton watch`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunView {
     #[serde(flatten)]
     pub summary: RunSummary,
     pub old: MemberName,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new: Option<MemberName>,
     pub reason: String,
     /// The run's inputs, including defaults.
@@ -200,16 +192,13 @@ pub struct RunView {
     pub stages: usize,
     /// The downtime that the primary role transfer caused. Measured only if the group has a recovery objective (RTO or
     /// RPO).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// Whether the run is a failover whose promotion needs a proof that no data is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verifies_no_loss: bool,
     /// The data loss that the operator accepted when starting the run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted_loss: Option<DataLossAcceptance>,
     /// Set if this finished run's result depends on steps that it has handed over to `catch-up`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUpProgress>,
     pub steps: Vec<StepView>,
     /// The operator commands, such as `resume` or `abort`, that the run currently accepts. Older coordinators omit this
@@ -233,13 +222,12 @@ pub enum CatchUpProgress {
 }
 
 /// An operator command that a run accepts, and its effect.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AvailableRunCommandView {
     /// One of: resume, retry, skip, abort, confirm, approve, override.
     pub verb: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<StepId>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
     /// A description of what the operator command does.
     pub says: String,
@@ -248,7 +236,6 @@ pub struct AvailableRunCommandView {
     /// The minimum role required: operator or approver.
     pub role: String,
     /// Set if the access rules do not allow the caller to use this command. Holds the reason.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
 
@@ -258,6 +245,7 @@ pub struct ChangeHistoryEntry {
     pub what: String,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StepView {
     pub id: StepId,
@@ -279,42 +267,33 @@ pub struct StepView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holders: Vec<HostAwaitingFencingView>,
     /// The time at which the step stops waiting for the old primary's hosts and halts the run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gives_up: Option<Moment>,
     /// The safety checks that an operator can now bypass with `baton override`, so that this step stops waiting. `None`
     /// if this cluster accepts overrides only at the start of a run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guards: Option<Vec<String>>,
     /// The prompt of a `confirm` or `approval` step.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
     /// The standard input passed to the step's commands.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stdin: Vec<PlannedCommandStdin>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began: Option<Moment>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Moment>,
     pub tasks: Vec<TaskView>,
 }
 
 /// A condition that a step is waiting for.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepWaitConditionView {
     /// A description of what the step is waiting for and what is blocking it.
     pub what: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
     /// The component that must stop before the step can continue, if the step is waiting for a host.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub component: Option<ComponentName>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
     /// The deadline of the wait.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Moment>,
     /// A suggested command; `…` is a placeholder for the reason.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
 }
 
@@ -344,6 +323,7 @@ pub enum StepDisplayState {
     Unknown,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskView {
     pub host: HostName,
@@ -353,9 +333,7 @@ pub struct TaskView {
     pub state: TaskDisplayState,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub summary: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<TaskProgressView>,
     #[serde(default, skip_serializing_if = "TaskOutput::is_empty")]
     pub output: TaskOutput,
@@ -363,10 +341,8 @@ pub struct TaskView {
     pub data: Value,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attachments: Vec<TaskAttachment>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub took: Option<TimeSpan>,
     /// When the latest attempt started. For a finished attempt, this is by the host's clock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began: Option<Moment>,
 }
 
@@ -422,23 +398,21 @@ impl SystemStatusView {
 }
 
 /// The output of `baton cluster members`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     pub term: u64,
     pub generation: u64,
     pub applied: u64,
     /// The cluster's feature level: the version of the Raft log format and behavior that all coordinators support.
     /// Absent if the leader runs an older Baton version.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
     pub members: Vec<CoordinatorView>,
     /// New coordinators that have no Raft log yet and are waiting to be added to the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<JoiningCoordinatorView>,
     /// The audit trail's line count and latest digest. Leaders that run an older Baton version omit this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<audit::AuditChainHead>,
     /// Notification channels whose deliveries are failing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -455,10 +429,8 @@ pub struct ClusterView {
     pub hosts_ahead: BTreeMap<HostName, String>,
     /// Why this cluster, which was restored from a backup, has not yet taken over from the original cluster. `None` if
     /// no takeover is pending.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_pending: Option<String>,
     /// Set if the state is outdated, but a plain `baton cluster recover` would be wrong or refused.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_obstacle: Option<RecoveryObstacle>,
     /// The ID of the latest certificate revocation for each identity. If an identity is listed here, its certificate is
     /// accepted only if it contains this ID. The identity's time in `revoked` is then ignored.
@@ -466,6 +438,7 @@ pub struct ClusterView {
     pub revocation_ids: BTreeMap<String, String>,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoordinatorView {
     pub name: String,
@@ -475,16 +448,13 @@ pub struct CoordinatorView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spare: bool,
     /// The highest Raft log index known to be replicated to this coordinator.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched: Option<u64>,
     /// Why this coordinator may prevent the cluster from upgrading to a newer feature level (Raft log format version).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<FeatureLevelUpgradeBlocker>,
     /// Whether the coordinator failed to respond to the status request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
     /// Set if the coordinator is running but its peers exclude it from the Raft cluster (quarantine).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apart: Option<QuarantineReason>,
     /// Whether the coordinator's disk was reverted to an earlier state. If so, its peers quarantine it, and the `apart`
     /// field is set to `disk`.
@@ -494,20 +464,15 @@ pub struct CoordinatorView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
     /// How long a write to the coordinator's Raft log has been blocked. Absent unless its disk has stalled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_stalled_ms: Option<u64>,
     /// When the coordinator's certificate expires, if reported.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<Moment>,
     /// Why the coordinator cannot load its identity files. It still uses those that it loaded earlier.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity_error: Option<String>,
     /// How far the coordinator's clock is ahead of the majority of coordinators; negative if it is behind. Absent if
     /// the difference is small.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_skew_ms: Option<i64>,
     /// The round-trip time to this coordinator, if it has stayed above half of `raft.heartbeat_ms`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_round_trip_ms: Option<u64>,
     /// The coordinators that do not trust the CA of this coordinator's certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -594,14 +559,13 @@ impl FeatureLevelUpgradeBlocker {
 }
 
 /// The result of `baton apply`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyResultView {
     pub changes: Vec<AppliedGroupChange>,
     /// The result for the access file: created, changed or unchanged. `None` if none was applied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<String>,
     /// The result for the notifications file, if one was applied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notices: Option<AppliedNotificationConfig>,
 }
 

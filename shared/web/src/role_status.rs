@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 
 /// How long a host may still be reported as primary after a quorum of coordinators last confirmed its role. The period
 /// spans several agent heartbeats, so that a load balancer does not drop the host after one lost heartbeat.
 pub const UNCONFIRMED_MAX: Duration = Duration::from_secs(15);
 
 /// One host's role in a group, as returned by the HTTP health check endpoints.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HostRoleStatus {
     pub group: String,
@@ -17,14 +19,11 @@ pub struct HostRoleStatus {
     /// lease must also be valid.
     pub primary: bool,
     /// The name of the group member that this host belongs to, if any.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     pub epoch: u64,
     /// Remaining lease time, if the group uses a lease.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_left_ms: Option<u64>,
     /// Why the host does not have the requested role.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub why_not: Option<String>,
     /// True if the host may be primary, but that is unconfirmed. Such a host fails both the primary and the standby
     /// health check.

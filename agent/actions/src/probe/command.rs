@@ -99,7 +99,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use baton_agent_host::action::test_support::ActionTestFixture;
+    use baton_action_kit::ActionTestFixture;
 
     #[tokio::test]
     async fn command_probe_with_refused_login_returns_unknown() {
@@ -129,7 +129,9 @@ mod tests {
             let program = CommandProbeRunner::new(&probe).expect("a valid probe");
             let fixture = ActionTestFixture::new();
             let context = fixture.context("1", Duration::from_secs(1));
-            let actual = match program.evaluate(&ProgramOutput::with(code, stdout, stderr), &context) {
+            let status = std::os::unix::process::ExitStatusExt::from_raw(code << 8);
+            let output = ProgramOutput { status, stdout: stdout.into(), stderr: stderr.into(), last_output_line: None };
+            let actual = match program.evaluate(&output, &context) {
                 ProbeResult::Healthy(_) => "runs",
                 ProbeResult::Unhealthy(_) => "does not answer well",
                 ProbeResult::Stopped(_) => "stopped",

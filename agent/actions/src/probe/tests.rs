@@ -7,11 +7,8 @@ use std::{
     time::Duration,
 };
 
-use baton_agent_host::{
-    action::test_support::{ActionTestFixture, is_root},
-    policy::PolicyRequirement,
-    probe_result::ProbeResult,
-};
+use baton_action_kit::{ActionTestFixture, is_root};
+use baton_agent_host::{policy::PolicyRequirement, probe_result::ProbeResult};
 use baton_model::group::ComponentProbe;
 use baton_test_kit::poll::wait_for;
 use futures::FutureExt;

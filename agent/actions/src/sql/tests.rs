@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use baton_action_kit::ActionTestFixture;
 use baton_agent_host::{
-    action::{ActionFailure, ActionSuccess, HostAction, test_support::ActionTestFixture},
+    action::{ActionFailure, ActionSuccess, HostAction},
     secrets::Secret,
 };
 use baton_agent_postgresql::{postgres::PgTlsMode, sql as postgres};

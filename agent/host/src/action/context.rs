@@ -5,7 +5,7 @@ use std::{
     fs::File,
     io::{self, Write},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,6 +19,7 @@ use baton_model::{
 };
 use baton_platform::private_files;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tokio::{sync::mpsc, time::Instant};
@@ -270,14 +271,14 @@ impl ActionContext {
     }
     /// Sets the data of the task's report in case the action fails, such as the measurements so far.
     pub fn set_failure_data(&self, data: Value) {
-        *self.failure_data.lock().unwrap_or_else(PoisonError::into_inner) = data;
+        *self.failure_data.lock() = data;
     }
     pub fn take_failure_data(&self) -> Value {
-        self.failure_data.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure_data.lock().take()
     }
     /// Returns the attachments that the task has finished writing.
     pub fn attachments(&self) -> Vec<TaskAttachment> {
-        self.attachments.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.attachments.lock().clone()
     }
 }
 
@@ -317,7 +318,7 @@ impl AttachmentFile {
         self.file.get_ref().sync_data()?;
         let sha256 = to_hex(&self.hash.finalize());
         let attachment = TaskAttachment { name: self.name, bytes: self.bytes, sha256 };
-        let mut all = self.attachments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.attachments.lock();
         all.retain(|other| other.name != attachment.name);
         all.push(attachment.clone());
         Ok(attachment)

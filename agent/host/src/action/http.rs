@@ -1,7 +1,5 @@
 //! `http.request`: sends one HTTP request. As with `exec.run`, the agent can observe its effect only through `unless`.
 
-use std::sync::{Mutex, PoisonError};
-
 use async_trait::async_trait;
 use baton_model::{
     action::{
@@ -11,6 +9,7 @@ use baton_model::{
     outcome::{DryRunObservation, Fault},
 };
 use http::Method;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction};
@@ -99,8 +98,7 @@ impl HostAction for HttpRequestAction {
         let returned = format!("{unless} returned status {}", response.status);
         Ok(match expect.compare(&response) {
             HttpResponseMatch::Expected => {
-                *self.unless_data.lock().unwrap_or_else(PoisonError::into_inner) =
-                    response::result_data(&response, context);
+                *self.unless_data.lock() = response::result_data(&response, context);
                 DryRunObservation::InPlace { note: format!("the \"unless\" condition holds: {returned}") }
             }
             HttpResponseMatch::Unsatisfied(reason) => {
@@ -150,7 +148,7 @@ impl HostAction for HttpRequestAction {
     }
 
     async fn unchanged_data(&self, _: &ActionContext) -> Result<Value, Fault> {
-        Ok(self.unless_data.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Ok(self.unless_data.lock().clone())
     }
 
     fn repeatable(&self) -> bool {

@@ -146,8 +146,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::action::test_support::ActionTestFixture;
     use crate::test_binder::action;
+    use crate::test_support::ActionTestFixture;
 
     const GIB: u64 = 1 << 30;
 

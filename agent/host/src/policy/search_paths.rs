@@ -125,7 +125,8 @@ mod tests {
     };
 
     use super::*;
-    use crate::{action::test_support::is_root, policy::PolicyRequirement, system::real_path::allow_any_path};
+    use crate::test_support::is_root;
+    use crate::{policy::PolicyRequirement, system::real_path::allow_any_path};
 
     fn policy(text: &str) -> Policy {
         Policy::parse(Path::new("/etc/baton/policy.toml"), text).expect("a policy")

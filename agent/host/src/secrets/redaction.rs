@@ -1,8 +1,9 @@
 //! Redacts secret values from all task output and results. Output arrives in chunks and a secret may span two of them,
 //! so bytes that could be the start of a secret are buffered.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -30,7 +31,7 @@ impl SecretRedactor {
         let escaped = Zeroizing::new(Value::String(value.expose().to_owned()).to_string());
         let encoded = Zeroizing::new(utf8_percent_encode(value.expose(), ENCODED_IN_URLS).to_string());
         let forms = [value.expose(), &escaped[1..escaped.len() - 1], &encoded];
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         for form in forms {
             if !form.is_empty() && !known.iter().any(|k| k.value.as_slice() == form.as_bytes()) {
                 let value = Zeroizing::new(form.as_bytes().to_vec());
@@ -68,7 +69,7 @@ impl SecretRedactor {
     /// Redacts the secrets in `bytes`. Unless `last` is true, stops at a position where a secret may begin but is not
     /// yet complete. Returns the redacted output and the number of input bytes consumed.
     fn replace(&self, bytes: &[u8], last: bool) -> (Vec<u8>, usize) {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         if known.is_empty() {
             return (bytes.to_vec(), bytes.len());
         }

@@ -14,7 +14,6 @@ use std::{
     io::{self, Read},
     path::{Path, PathBuf},
     sync::{
-        Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
         mpsc,
     },
@@ -24,6 +23,7 @@ use std::{
 
 use baton_model::outcome::Fault;
 use futures::{StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{runtime, sync::oneshot, time::timeout};
 
 use super::resources;
@@ -74,7 +74,7 @@ impl RunningBlockingCall {
 }
 
 fn calls() -> MutexGuard<'static, Vec<RunningBlockingCall>> {
-    CALLS.lock().unwrap_or_else(PoisonError::into_inner)
+    CALLS.lock()
 }
 
 /// Why a blocking call produced no result.

@@ -104,7 +104,7 @@ pub struct ProgramOutput {
     /// The captured standard error, if capturing was requested. It may contain secrets.
     pub stderr: Vec<u8>,
     /// The last line of the task's output.
-    last_output_line: Option<String>,
+    pub last_output_line: Option<String>,
 }
 
 impl ProgramOutput {
@@ -149,7 +149,7 @@ fn last_line_of(bytes: &[u8], context: &ActionContext) -> Option<String> {
     output::last_line(&context.redact(&String::from_utf8_lossy(end)))
 }
 
-#[cfg(any(test, feature = "test-support"))]
+#[cfg(test)]
 impl ProgramOutput {
     /// For tests: a program that ended with this code and output.
     pub fn with(code: i32, stdout: &str, stderr: &str) -> Self {

@@ -6,11 +6,12 @@
 use std::{
     io,
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use baton_model::host_resources::HostResources;
+use parking_lot::Mutex;
 use sysinfo::{MemoryRefreshKind, System};
 
 use super::blocking::BlockingCallHandle;
@@ -43,7 +44,7 @@ impl HostResourceGauge {
 
     /// The current values, at most a few seconds old. `None` if the host does not provide them.
     pub fn read(&self) -> Option<HostResources> {
-        let mut reading = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reading = self.0.as_ref()?.lock();
         if let Some((at, resources)) = reading.last
             && at.elapsed() < REFRESH_INTERVAL
         {

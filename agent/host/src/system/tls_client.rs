@@ -5,13 +5,10 @@
 //! use TLS 1.2, its own private CA or a self-signed certificate. After a certificate is rejected, the client never
 //! retries without verification.
 
-use std::{
-    io,
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{io, path::Path, sync::Arc};
 
 use baton_platform::{dial::ByteStream, system_roots};
+use parking_lot::Mutex;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -101,7 +98,7 @@ impl TlsTrustConfig {
 
     /// Returns why the last certificate was rejected, with that certificate's details.
     pub fn take_rejection(&self) -> Option<String> {
-        self.verifier.last_rejection.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.verifier.last_rejection.lock().take()
     }
 }
 
@@ -173,7 +170,7 @@ impl ServerCertVerifier for CertificateVerifier {
             };
             let message =
                 format!("{reason} (requested name {}; {})", server_name.to_str(), describe_certificate(end_entity));
-            *self.last_rejection.lock().unwrap_or_else(PoisonError::into_inner) = Some(message);
+            *self.last_rejection.lock() = Some(message);
         })
     }
 

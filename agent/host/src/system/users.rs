@@ -1,16 +1,10 @@
 //! Looks up users through the host's name service (files, LDAP, …). A lookup may block on an unreachable directory
 //! server, even for a local user. These functions allocate, so they must not be called between fork and exec.
 
-use std::{
-    collections::BTreeMap,
-    ffi::{CStr, CString},
-    io,
-    mem::MaybeUninit,
-    path::Path,
-    ptr,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, ffi::CString, io, path::Path, time::Duration};
+
+use nix::unistd::{Gid, Uid, User, getgrouplist};
+use parking_lot::Mutex;
 
 use super::blocking::{BlockingCallError, run_blocking_call};
 
@@ -49,7 +43,7 @@ async fn find_by(
     let result = result
         .await
         .unwrap_or_else(|unresponsive: BlockingCallError| Err(io::Error::new(io::ErrorKind::TimedOut, unresponsive)));
-    let cache = || USER_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let cache = || USER_CACHE.lock();
     match result {
         Ok(Some(user)) => {
             cache().insert(name.to_owned(), user.clone());
@@ -123,56 +117,19 @@ pub fn by_name(name: &str) -> Option<OsUser> {
 }
 
 fn look_up(name: &str) -> io::Result<Option<OsUser>> {
-    let Ok(c_name) = CString::new(name) else { return Ok(None) };
-    // SAFETY: the pointers are valid for the call; `lookup` provides the buffers.
-    let named = lookup(|entry, buffer, length, found| unsafe {
-        libc::getpwnam_r(c_name.as_ptr(), entry, buffer, length, found)
-    })?;
-    match (named, name.parse()) {
-        // SAFETY: as above.
-        (None, Ok(uid)) => {
-            lookup(|entry, buffer, length, found| unsafe { libc::getpwuid_r(uid, entry, buffer, length, found) })
-        }
-        (named, _) => Ok(named),
-    }
-}
-
-fn lookup(
-    call: impl Fn(*mut libc::passwd, *mut libc::c_char, libc::size_t, *mut *mut libc::passwd) -> libc::c_int,
-) -> io::Result<Option<OsUser>> {
-    let mut buffer: Vec<libc::c_char> = vec![0; 4096];
-    loop {
-        let mut entry = MaybeUninit::<libc::passwd>::uninit();
-        let mut found = ptr::null_mut();
-        let error = call(entry.as_mut_ptr(), buffer.as_mut_ptr(), buffer.len(), &mut found);
-        if error == libc::ERANGE && buffer.len() < 1 << 20 {
-            buffer.resize(buffer.len() * 4, 0);
-            continue;
-        }
-        if error != 0 || found.is_null() {
-            return if error == 0 { Ok(None) } else { Err(io::Error::from_raw_os_error(error)) };
-        }
-        // SAFETY: `found` is not null, so the entry was filled in; its strings lie in `buffer`, which is still alive.
-        let entry = unsafe { entry.assume_init() };
-        let text = |pointer: *const libc::c_char| unsafe { CStr::from_ptr(pointer) }.to_string_lossy().into_owned();
-        let name = text(entry.pw_name);
-        let groups = groups_of(unsafe { CStr::from_ptr(entry.pw_name) }, entry.pw_gid);
-        return Ok(Some(OsUser { name, uid: entry.pw_uid, gid: entry.pw_gid, home: text(entry.pw_dir), groups }));
-    }
-}
-
-fn groups_of(name: &CStr, gid: u32) -> Vec<u32> {
-    let mut groups: Vec<libc::gid_t> = vec![0; 64];
-    loop {
-        let mut count = groups.len() as libc::c_int;
-        // SAFETY: `groups` has room for `count` entries.
-        let fits = unsafe { libc::getgrouplist(name.as_ptr(), gid, groups.as_mut_ptr(), &mut count) } != -1;
-        if fits || groups.len() >= 65_536 {
-            groups.truncate(usize::try_from(count).unwrap_or_default());
-            return groups;
-        }
-        groups.resize(groups.len() * 4, 0);
-    }
+    let found = match (User::from_name(name)?, name.parse()) {
+        (None, Ok(uid)) => User::from_uid(Uid::from_raw(uid))?,
+        (named, _) => named,
+    };
+    let Some(user) = found else { return Ok(None) };
+    let groups = getgrouplist(&CString::new(user.name.as_str())?, user.gid)?;
+    Ok(Some(OsUser {
+        name: user.name,
+        uid: user.uid.as_raw(),
+        gid: user.gid.as_raw(),
+        home: user.dir.display().to_string(),
+        groups: groups.into_iter().map(Gid::as_raw).collect(),
+    }))
 }
 
 #[cfg(test)]

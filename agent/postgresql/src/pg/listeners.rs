@@ -6,15 +6,15 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, UdpSocket},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use baton_agent_host::{
     action::ActionContext,
-    system::{blocking, tcp_listeners},
+    system::{blocking, tcp_sockets},
 };
 use baton_model::outcome::Fault;
+use parking_lot::Mutex;
 use tokio::{net::lookup_host, time::timeout};
 
 use crate::{
@@ -43,13 +43,13 @@ pub(super) async fn read_bound_addresses(
 ) -> Vec<IpAddr> {
     let Some((postmaster, port)) = status.postmaster().zip(status.port()) else { return Vec::new() };
     let process = (postmaster.pid, postmaster.started_ticks);
-    let listeners = || LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let listeners = || LISTENERS.lock();
     let known = listeners().get(&server.name).filter(|own| own.process == process).map(|own| own.addresses.clone());
     if let Some(addresses) = known {
         return addresses;
     }
 
-    let read = blocking::run_blocking_io(context.lookup_timeout(), move |_| Ok(tcp_listeners::addresses(port)));
+    let read = blocking::run_blocking_io(context.lookup_timeout(), move |_| Ok(tcp_sockets::listeners(port)));
     let Ok(addresses) = read.await else { return Vec::new() };
 
     listeners().insert(server.name.clone(), PostmasterListeners { process, addresses: addresses.clone() });

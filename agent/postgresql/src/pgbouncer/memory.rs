@@ -4,7 +4,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
-    sync::{Mutex, PoisonError},
 };
 
 use baton_agent_host::{
@@ -12,6 +11,7 @@ use baton_agent_host::{
     system::{blocking, files},
 };
 use baton_model::{action::pgbouncer::Pooler, digest::Digest, outcome::Fault};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// The probe and a step may save at the same time.
@@ -47,7 +47,7 @@ impl PoolerMemory {
         change(self);
         let Some(path) = path(pooler, context).filter(|_| before != *self) else { return Ok(()) };
         let written = blocking::run_blocking_io(context.lookup_timeout(), move |_| {
-            let _saving = SAVING.lock().unwrap_or_else(PoisonError::into_inner);
+            let _saving = SAVING.lock();
             let mut saved: Self = files::read_json(&path)?.unwrap_or_default();
             change(&mut saved);
             files::write_json(&path, &saved)

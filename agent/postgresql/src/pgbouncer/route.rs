@@ -1,10 +1,6 @@
 //! `pgbouncer.route`: points entries at the primary, reloads and resumes PgBouncer, and checks the result.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use baton_agent_files::{
@@ -16,6 +12,7 @@ use baton_model::{
     outcome::{DryRunObservation, Fault},
 };
 use baton_platform::dial::{self, SystemResolver};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -341,7 +338,7 @@ impl HostAction<PostgreSql> for PgBouncerRouteParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let path = self.pooler.config.clone();
-        let lock = FILE_LOCKS.lock().unwrap_or_else(PoisonError::into_inner).entry(path).or_default().clone();
+        let lock = FILE_LOCKS.lock().entry(path).or_default().clone();
         // Held across `.await`, from reading the files until they are reloaded. The holder's timeout bounds the wait.
         let editing = lock.lock().await;
         let mut survey = take_survey(self, context).await?;

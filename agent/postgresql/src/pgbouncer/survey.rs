@@ -12,7 +12,7 @@ use std::{
 use baton_agent_files::run_file_operation;
 use baton_agent_host::{
     action::ActionContext,
-    system::{blocking, tcp_listeners},
+    system::{blocking, tcp_sockets},
 };
 use baton_model::{action::pgbouncer::Pooler, outcome::Fault};
 use futures::future::join_all;
@@ -300,7 +300,7 @@ impl<'a> PoolerSurvey<'a> {
     /// Finds processes that share PgBouncer's port, but whose admin console is not configured. No move reaches them.
     pub async fn find_unlisted_process(&self, context: &ActionContext) -> Option<Fault> {
         let port = self.pooler.port;
-        let read = blocking::run_blocking_io(context.lookup_timeout(), move |_| Ok(tcp_listeners::addresses(port)));
+        let read = blocking::run_blocking_io(context.lookup_timeout(), move |_| Ok(tcp_sockets::listeners(port)));
         let mut listeners: Vec<IpAddr> = read.await.ok()?;
         // An unrelated PgBouncer may have the same port on another address.
         let configured = self.settings.get("listen_addr").map_or("", String::as_str);

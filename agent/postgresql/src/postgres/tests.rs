@@ -1,6 +1,6 @@
 //! Tests with fake loopback servers that implement just enough of the protocol to accept any login.
 
-use baton_agent_host::system::loopback::{StaticDnsResolver, UnresponsiveListener};
+use baton_action_kit::loopback::{StaticDnsResolver, UnresponsiveListener};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

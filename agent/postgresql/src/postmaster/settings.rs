@@ -5,11 +5,12 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use baton_agent_host::system::files::if_found;
 use baton_model::outcome::Fault;
+use parking_lot::Mutex;
 
 use super::{LocalPgServer, LocalPgServerStatus, Signal};
 
@@ -168,8 +169,8 @@ impl LocalPgServer {
 
     fn edit_auto_conf(&self, edit: impl FnOnce(&str) -> String) -> Result<(), Fault> {
         let path = self.data.join(AUTO_CONF_FILE);
-        let lock = EDIT_LOCKS.lock().unwrap_or_else(PoisonError::into_inner).entry(path.clone()).or_default().clone();
-        let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = EDIT_LOCKS.lock().entry(path.clone()).or_default().clone();
+        let _editing = lock.lock();
 
         let written = if_found(fs::read_to_string(&path)).and_then(|text| {
             let text = text.unwrap_or_default();

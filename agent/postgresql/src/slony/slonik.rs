@@ -218,7 +218,8 @@ async fn forward_output(label: &str, from: impl AsyncRead + Unpin, context: &Act
 #[cfg(test)]
 mod tests {
     use super::*;
-    use baton_agent_host::action::{context::is_valid_file_name, test_support::ActionTestFixture};
+    use baton_action_kit::ActionTestFixture;
+    use baton_agent_host::action::context::is_valid_file_name;
 
     #[test]
     fn versioned_program_directories_are_sorted_newest_first() {

@@ -272,7 +272,7 @@ fn start_directly(user: Option<&str>, node: &SlonyNode) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use baton_agent_host::action::test_support::{ActionTestFixture, is_root};
+    use baton_action_kit::{ActionTestFixture, is_root};
 
     /// A watchdog must not be started twice, because a second one would conflict with the first.
     #[tokio::test]

@@ -6,7 +6,8 @@ use std::{
     time::Duration,
 };
 
-use baton_agent_host::action::{ActionFailure, test_support::ActionTestFixture};
+use baton_action_kit::ActionTestFixture;
+use baton_agent_host::action::ActionFailure;
 use baton_test_kit::poll::wait_for;
 use serde_json::{Value, json};
 

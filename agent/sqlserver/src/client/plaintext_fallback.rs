@@ -5,9 +5,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use super::SqlServerConnectionTarget;
 
@@ -17,11 +18,11 @@ static PLAINTEXT_SINCE: Mutex<BTreeMap<(String, u16), Instant>> = Mutex::new(BTr
 
 /// Whether this instance is known to need the login in clear text.
 pub(super) fn is_needed(target: &SqlServerConnectionTarget) -> bool {
-    let since = PLAINTEXT_SINCE.lock().unwrap_or_else(PoisonError::into_inner);
+    let since = PLAINTEXT_SINCE.lock();
     since.get(&(target.host.clone(), target.port)).is_some_and(|at| at.elapsed() < RETRY_ENCRYPTION_AFTER)
 }
 
 pub(super) fn record_fallback(target: &SqlServerConnectionTarget) {
-    let mut since = PLAINTEXT_SINCE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut since = PLAINTEXT_SINCE.lock();
     since.insert((target.host.clone(), target.port), Instant::now());
 }

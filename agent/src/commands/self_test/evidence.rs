@@ -13,6 +13,7 @@ use baton_model::outcome::Fault;
 use regex::{Captures, Regex};
 use serde::Serialize;
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::secrets::{
     SecretRedactor,
@@ -37,11 +38,11 @@ pub struct SelfTestReport {
 }
 
 /// The result of one self-test check. Either `found` (the data) or `fault` (the error) is set.
+#[skip_serializing_none]
 #[derive(Debug, Serialize)]
 pub struct SelfTestCheckOutcome {
     pub question: String,
     /// The list item that was checked, if the check runs once for each item of a list.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub of: Option<String>,
     pub action: String,
     /// The action's parameters. Database connections are shown by name only.
@@ -50,7 +51,6 @@ pub struct SelfTestCheckOutcome {
     pub says: String,
     #[serde(skip_serializing_if = "Value::is_null")]
     pub found: Value,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
 }
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_agent_host::action::test_support::is_root;
+use baton_action_kit::is_root;
 use baton_test_kit::poll::until;
 
 use crate::case::SystemUnderTest;

@@ -13,7 +13,7 @@ use baton_model::{
 };
 use baton_status::view::{GroupView, RunView};
 
-use super::{WebConsole, http_status, local_time, lock};
+use super::{WebConsole, http_status, local_time};
 use crate::{
     page::{self, PageBody, PageRenderContext},
     query::PageQuery,
@@ -73,12 +73,12 @@ impl WebConsole {
     }
 
     async fn cached_group(&self, name: &GroupName) -> Result<Option<Arc<GroupView>>, Fault> {
-        lock(&self.group_cache).retain(|_, (fetched, _)| fetched.elapsed() < GROUP_CACHE_TTL);
-        if let Some((_, group)) = lock(&self.group_cache).get(name) {
+        self.group_cache.lock().retain(|_, (fetched, _)| fetched.elapsed() < GROUP_CACHE_TTL);
+        if let Some((_, group)) = self.group_cache.lock().get(name) {
             return Ok(group.clone());
         }
         let group = unless_missing(self.backend.group(name).await)?.map(Arc::new);
-        lock(&self.group_cache).insert(name.clone(), (Instant::now(), group.clone()));
+        self.group_cache.lock().insert(name.clone(), (Instant::now(), group.clone()));
         Ok(group)
     }
 }

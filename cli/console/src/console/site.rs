@@ -10,7 +10,7 @@ use axum::{
 use baton_model::{ids::SiteMoveId, outcome::Fault};
 use baton_status::view::{GroupView, site_move_kind};
 
-use super::{WebConsole, field, http_status, is_unavailable, lock, read_pages::download};
+use super::{WebConsole, field, http_status, is_unavailable, read_pages::download};
 use crate::{
     page::{self, site_move::abort_confirmation, site_plan::SitePlanPage},
     query::PageQuery,
@@ -29,7 +29,7 @@ pub(super) async fn plan(State(console): State<Arc<WebConsole>>, RawQuery(query)
 
 pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(body): RawForm) -> Response {
     let form = PageQuery::parse(&String::from_utf8_lossy(&body));
-    let shown = lock(&console.site_plan_cache).find(form.get("plan"), Instant::now());
+    let shown = console.site_plan_cache.lock().find(form.get("plan"), Instant::now());
     let Some(shown) = shown else { return console.plan_expired_page() };
 
     let started = async { console.backend.start_site(shown.into_start_request(&form)?).await };
@@ -130,7 +130,7 @@ impl WebConsole {
             let context = self.new_page_context();
             let html = page::render_document(&page.render(&context), None, &context);
             if let Some(plan) = plan {
-                lock(&self.site_plan_cache).insert(context.page_id, plan, Instant::now());
+                self.site_plan_cache.lock().insert(context.page_id, plan, Instant::now());
             }
             Ok((error.as_ref().map_or(StatusCode::OK, http_status), Html(html)).into_response())
         };

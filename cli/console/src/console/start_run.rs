@@ -17,7 +17,7 @@ use baton_model::{
 use baton_proto::v1::PlanRequest;
 use baton_status::view::{PlanView, RunbookView};
 
-use super::{WebConsole, is_unavailable, local_time, lock};
+use super::{WebConsole, is_unavailable, local_time};
 use crate::{
     page::{
         self,
@@ -41,7 +41,7 @@ pub(super) async fn plan(
 
 pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(body): RawForm) -> Response {
     let form = PageQuery::parse(&String::from_utf8_lossy(&body));
-    let shown = lock(&console.plan_cache).find(form.get("plan"), Instant::now());
+    let shown = console.plan_cache.lock().find(form.get("plan"), Instant::now());
     let Some(shown) = shown else { return console.plan_expired_page() };
     let (group, runbook) = (shown.view.plan.group.clone(), shown.view.plan.runbook.clone());
 
@@ -85,7 +85,7 @@ impl WebConsole {
             let plan_request = PlanRequest { reason: reason.to_owned(), observe: false, ..shown.request.clone() };
             let replanned = self.backend.plan(plan_request).await?;
             shown = shown.with_reason(reason, replanned)?;
-            lock(&self.plan_cache).update(id, shown.clone());
+            self.plan_cache.lock().update(id, shown.clone());
         }
         if let Some(command) = shown.group_command(id) {
             return self.backend.act_on_group(command).await.map(|()| format!("group/{}", shown.request.group));
@@ -160,7 +160,7 @@ impl WebConsole {
         if let Some(view) = planned {
             let (request, inputs) = (wanted.request.clone(), wanted.runbook.inputs.clone());
             let shown = DisplayedPlan { request, view, inputs, is_drill: wanted.is_drill };
-            lock(&self.plan_cache).insert(reader.page_id, shown, Instant::now());
+            self.plan_cache.lock().insert(reader.page_id, shown, Instant::now());
         }
         (status, Html(html)).into_response()
     }

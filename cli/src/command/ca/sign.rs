@@ -17,6 +17,7 @@ use baton_platform::{
 use baton_proto::v1::{CertificateAnswer, CertificateRequest, SignRequest, certificates_client::CertificatesClient};
 use clap::Args;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 use tokio::time::timeout;
 use tonic::{Code, transport::Channel};
 
@@ -57,11 +58,10 @@ pub struct CaServeArgs {
 }
 
 /// The outcome of one certificate request.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct CertificateSigningOutcome {
-    #[serde(skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     refused: Option<String>,
 }
 

@@ -1,9 +1,6 @@
 //! Answers the console's requests with the regular coordinator client.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_console::backend::ConsoleBackend;
@@ -15,6 +12,7 @@ use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest
 use baton_status::view::{
     GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView,
 };
+use parking_lot::Mutex;
 
 use crate::{
     client::CoordinatorClient,
@@ -41,7 +39,7 @@ impl CoordinatorConsoleBackend {
 
     /// Clones the client for each request, so that a slow request does not block others.
     fn client(&self) -> CoordinatorClient {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.client.lock().clone()
     }
 
     /// Chooses the coordinator for the next request: the one that just responded, or a different one if this request
@@ -50,7 +48,7 @@ impl CoordinatorConsoleBackend {
         if result.as_ref().is_err_and(|failure| failure.exit == CliExitStatus::Unreachable) {
             client.try_next_coordinator();
         }
-        self.client.lock().unwrap_or_else(PoisonError::into_inner).adopt_connections(client);
+        self.client.lock().adopt_connections(client);
         result.map_err(|failure| failure.fault)
     }
 }

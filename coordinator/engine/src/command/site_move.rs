@@ -10,6 +10,7 @@ use baton_model::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::state::DrillRun;
 
@@ -28,17 +29,16 @@ pub struct SiteMoveStart {
     pub scheduled: Option<u64>,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SiteMoveRun {
     pub plan: ExecutionPlan,
     pub digest: Digest,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acceptance: Option<DataLossAcceptance>,
     /// The primary that the plan assumes for each of the group's dependencies.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dependencies: BTreeMap<GroupName, MemberName>,
     /// Since feature level 8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<DrillRun>,
 }
 

@@ -12,6 +12,7 @@ use baton_model::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// Maximum number of failover decisions kept per group.
 pub const DECISIONS_MAX: usize = 20;
@@ -20,18 +21,16 @@ pub const ALERTS_MAX: usize = 50;
 /// Maximum length of the text of a decision or alert.
 pub const TEXT_BYTES_MAX: usize = 1100;
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AutomaticFailoverState {
     /// Set while automatic failover is paused. Records who paused it and why.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<ChangeAuthor>,
     /// Whether `paused` comes from a planned stop, and ends when a primary accepts writes again. Since feature level 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_group_stopped: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited: Option<AutomaticFailoverLockout>,
     /// When the most recent automatic failover was confirmed and began its first step.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<Moment>,
     /// Recent decisions to fail over that were not carried out. Either automatic failover was in observe-only mode, or
     /// the run was canceled before its first step.

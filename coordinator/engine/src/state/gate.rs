@@ -11,19 +11,19 @@ use baton_model::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{Run, RunPhase};
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Gate {
     /// The stage that does not start while the gate exists.
     pub stage: usize,
     pub condition: GateCondition,
     /// When the run began to wait here.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<Moment>,
     /// Why the gate will not open unless an operator acts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
 }
 

@@ -13,6 +13,7 @@ use baton_model::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::command::DefinitionSource;
 
@@ -53,19 +54,17 @@ pub struct NotificationState {
 }
 
 /// An alert that has persisted long enough to be reported.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OpenAlert {
     /// Raft log index of the entry that raised the alert. The alert's key and this number together identify one
     /// occurrence of the alert.
     pub number: u64,
     pub grade: NotificationSeverity,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupName>,
     pub since: Moment,
     pub says: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Moment>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "told")]

@@ -13,6 +13,7 @@ use baton_model::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::level::{FeatureLevel, GatedClusterFeature};
 
@@ -56,6 +57,7 @@ impl ReplicationRule {
 }
 
 /// The replicated state of a group with a `replication` section.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicationState {
     pub set: SynchronousSet,
@@ -65,7 +67,6 @@ pub struct ReplicationState {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disabled: bool,
     /// The most standbys that a primary was seen to wait for, if the group file does not give the number.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_count: Option<u8>,
     /// The standbys that the primary did not wait for when `kept_count` was first seen. They confirm commits only if
     /// too few others can.
@@ -75,7 +76,6 @@ pub struct ReplicationState {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_primary_outdated: bool,
     /// The timeline that the outdated primary has started, if any. Since feature level 10.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_timeline: Option<u64>,
     /// Members that may have commits that the primary lacks, because it was promoted without a proof.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -85,10 +85,8 @@ pub struct ReplicationState {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed_diverged_hosts: BTreeSet<HostName>,
     /// The highest timeline that a promotion may have started, whether or not it was reported.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_timeline: Option<u64>,
     /// The timeline that a run has ordered the current primary to start. Since feature level 10.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promoted_timeline: Option<u64>,
     /// No commit that follows one of these positions on its timeline was acknowledged. Oldest first. A group without a
     /// `replication` section has them too. Since feature level 10.

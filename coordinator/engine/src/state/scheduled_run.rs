@@ -10,7 +10,9 @@ use baton_model::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduledRun {
     /// Log index of the entry that scheduled the run, which identifies it uniquely.
@@ -18,22 +20,17 @@ pub struct ScheduledRun {
     pub at: Moment,
     pub by: ChangeAuthor,
     pub runbook: RunbookName,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<MemberName>,
     /// The runbook inputs as the operator typed them. The plan is rebuilt from them when the run is due to start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inputs: BTreeMap<String, String>,
     /// The plan that the operator reviewed. Unset for a drill.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shown: Option<Arc<ExecutionPlan>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<DrillRun>,
     /// Why the run did not start. The entry remains until an operator cancels or replaces it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed: Option<String>,
     /// Set if the run starts in one site move with the other scheduled runs that have its `number`. Since feature
     /// level 8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site_move: Option<ScheduledSiteMove>,
 }
 

@@ -2,8 +2,9 @@
 //! that measuring does not delay the writer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The upper bounds of the fsync latency histogram's buckets. They range from a disk with a battery-backed cache to one
 /// slow enough to cause elections.
@@ -33,16 +34,16 @@ impl FsyncHistogram {
     /// Runs a commit and records its duration.
     pub(super) fn measure<T>(&self, commit: impl FnOnce() -> T) -> T {
         let started = Instant::now();
-        *self.pending.lock().unwrap_or_else(PoisonError::into_inner) = Some(started);
+        *self.pending.lock() = Some(started);
         let result = commit();
-        *self.pending.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.pending.lock() = None;
         self.record(started.elapsed());
         result
     }
 
     /// How long the commit in progress has taken so far, or zero.
     pub(super) fn pending_for(&self) -> Duration {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner).map_or(Duration::ZERO, |since| since.elapsed())
+        self.pending.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     fn record(&self, time: Duration) {

@@ -2,29 +2,26 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use baton_engine::state::RepairTarget;
 use baton_model::ids::GroupName;
 use baton_status::view::RepairView;
+use parking_lot::Mutex;
 
 /// The repairs whose condition held at the last evaluation of each group. Clones share state.
 #[derive(Clone, Default)]
 pub struct NeededRepairs(Arc<Mutex<BTreeMap<GroupName, BTreeSet<RepairTarget>>>>);
 
 impl NeededRepairs {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupName, BTreeSet<RepairTarget>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn record(&self, group: &GroupName, needed: BTreeSet<RepairTarget>) {
-        self.lock().insert(group.clone(), needed);
+        self.0.lock().insert(group.clone(), needed);
     }
 
     /// Hides the failures of repairs whose cause has gone. An exhausted rate limit stays: it affects the next failure.
     pub fn hide_past_failures(&self, group: &GroupName, repairs: &mut [RepairView]) {
-        let groups = self.lock();
+        let groups = self.0.lock();
         let Some(needed) = groups.get(group) else { return };
         for RepairView { name, attempts, .. } in repairs {
             attempts.retain(|member, own| {

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use super::{
     ExpectVariables, InvalidActionParams, requirements::PolicyRequirement, spec::spec, validate::check_program,
@@ -159,6 +160,7 @@ impl ExecRunParams {
 ///     argv: [/usr/bin/redis-cli, ROLE]
 ///     expect: "lines[0] == 'slave' && lines[3] == 'connected'"
 /// ```
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExecCheckParams {
@@ -168,18 +170,14 @@ pub struct ExecCheckParams {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub environment: BTreeMap<String, TextWithSecrets>,
     /// The user that runs the command. Default: the agent's user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The working directory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
     /// Text to write to standard input.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<TextWithSecrets>,
     /// A CEL expression that must be true. It can use `output` (text, without leading and trailing white space),
     /// `lines` (a list), `stderr` (text; requires feature level 5) and `exit_code`. Unless it uses `exit_code`, the
     /// command must also exit with 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{text::TextWithSecrets, time::TimeSpan};
 
@@ -185,6 +186,7 @@ impl WaitHttpParams {
 /// - Registers: the same fields as `exec.check`.
 ///
 /// All parameters except `argv` and `every` require feature level 4.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WaitUntilParams {
@@ -194,16 +196,12 @@ pub struct WaitUntilParams {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub environment: BTreeMap<String, TextWithSecrets>,
     /// The user that runs the command. Default: the agent's user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The working directory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
     /// Text to write to standard input.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<TextWithSecrets>,
     /// A CEL expression that must be true, as for `exec.check`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
     /// The interval between attempts.
     #[serde(default = "default_interval")]

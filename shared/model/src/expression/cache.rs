@@ -4,10 +4,9 @@
 //! cache, parsing took more than half the time of `baton check`. Entries never go stale, so they are evicted only to
 //! free space.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
 
 use super::Expression;
 
@@ -22,15 +21,11 @@ struct ExpressionCache {
 }
 
 pub(super) fn find(source: &str) -> Option<Expression> {
-    lock_cache().expressions.get(source).cloned()
+    CACHE.lock().expressions.get(source).cloned()
 }
 
 pub(super) fn insert(expression: &Expression) {
-    lock_cache().insert(expression);
-}
-
-fn lock_cache() -> MutexGuard<'static, ExpressionCache> {
-    CACHE.lock().unwrap_or_else(PoisonError::into_inner)
+    CACHE.lock().insert(expression);
 }
 
 impl ExpressionCache {

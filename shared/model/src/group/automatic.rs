@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{FencingMode, Group, RepairDefinition};
 use crate::{
@@ -137,15 +138,14 @@ impl FailoverPolicy {
 }
 
 /// The `automatic` section of a group file.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Automatic")]
 pub struct RawAutomaticFailoverSetting {
     /// Allow only manual failover. The value is the reason, shown to anyone who tries to automate it. Cannot be
     /// combined with other keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manual_only: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<FailoverPolicyMode>,
     /// Fail over if any of these components has failed on a host of the primary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -157,30 +157,23 @@ pub struct RawAutomaticFailoverSetting {
     #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
     pub holds_for: Option<TimeSpan>,
     /// The runbook to run, by its name in the group.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbook: Option<RunbookName>,
     /// The member to fail over to, or a list of members in order of preference.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<FailoverTargets>,
     /// How long the primary's agent may be silent before its host counts as lost, provided that no standby can log in
     /// to the primary either. Requires `replication`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable_after: Option<TimeSpan>,
     /// Conditions under which a coordinator starts a runbook that does not move the primary role, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub repairs: BTreeMap<RunbookName, RepairDefinition>,
     /// How long failures are ignored after a run of the group finishes or a new leader is elected. Default: 30s.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<TimeSpan>,
     /// Minimum time between two automatic failovers. Default: 10m.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cooldown: Option<TimeSpan>,
     /// Let a failover that has no proof start automatically, if it loses at most this much of the most recent writes.
     /// Default: it waits for an operator.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_data_loss: Option<TimeSpan>,
     /// Accept a temporary split brain after a failover, in a group where nothing fences the old primary.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub two_primaries: Option<SplitBrainAcceptance>,
 }
 

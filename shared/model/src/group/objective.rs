@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{
     ids::ComponentName,
@@ -9,6 +10,7 @@ use crate::{
 };
 
 /// Recovery objectives. Reports compare each role change with them.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Objective")]
@@ -16,12 +18,9 @@ pub struct RecoveryObjective {
     /// The component whose health means that the service is up. Its probes measure downtime.
     pub served_by: ComponentName,
     /// Maximum downtime during a role change (RTO).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub back_within: Option<TimeSpan>,
     /// Maximum time span of commits lost in a forced failover (RPO).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lose_at_most: Option<TimeSpan>,
     /// Maximum time between role changes, counting drills and real failovers, e.g. 90d.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_every: Option<DayCount>,
 }

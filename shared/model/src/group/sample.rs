@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::{
     action::ActionSpec,
@@ -20,6 +21,7 @@ pub const SAMPLED_HOSTS_MAX: usize = 64;
 pub const SAMPLE_BYTES_MAX: usize = 16 * 1024;
 
 /// A query run regularly on the hosts of one role.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Sample")]
@@ -33,32 +35,24 @@ pub struct HostSampleDefinition {
     pub action: BTreeMap<String, Value>,
     /// An expression over the action's result that is true if the host is primary. It is not needed for the built-in
     /// replication status actions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
     /// An expression over the action's result on a standby. It must be true while the standby applies the changes that
     /// it receives, and must stay true if only the primary is down. Setting it makes Baton use this sample to monitor
     /// replication.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<String>,
     /// An expression over a standby's result: true while it receives changes from the primary.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connected: Option<String>,
     /// An expression over a standby's result: the message shown while it is unhealthy or disconnected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// An expression over a standby's result: its replication lag in seconds, or null.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<String>,
     /// An expression over the action's result that returns the replication position as an integer. This is how far a
     /// primary has written, or how far a standby has applied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
     /// An expression over the result that lists the names of replicated objects, such as tables. A standby must have
     /// every object that the primary lists.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<String>,
     /// The replication lag above which a standby is not ready. Default: the server's own threshold, or 30s.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_lag: Option<TimeSpan>,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{ReplicationRole, ReplicationState, ReplicationStatus};
 use crate::{
@@ -81,21 +82,19 @@ impl StandbyProblem {
 
 /// The replication status of one group member. If the member has several monitored hosts, this is the status of the
 /// least healthy one.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReplicationStatus {
     pub sample: SampleName,
     pub host: HostName,
     /// When the host last responded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Moment>,
     /// The status reported by the host. If a standby is not ready for promotion, its `reason` field says why.
     #[serde(flatten)]
     pub status: ReplicationStatus,
     /// Whether the standby is ready for promotion. `None` for the primary.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assessment: Option<StandbyPromotionReadiness>,
     /// Set on the primary only if its sample fails.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<StandbyProblem>,
     /// Whether this member, although not the primary, accepts writes or has writes that the primary never had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -104,25 +103,18 @@ pub struct MemberReplicationStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_manual_repair: bool,
     /// Set on the primary if its commits are blocked by a missing synchronous standby. Holds the explanation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_commits: Option<String>,
     /// Set on the primary if it responds but cannot commit for another reason. Holds the explanation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_commit: Option<String>,
     /// Set on the primary if a setting lets it acknowledge commits that a failover can lose.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unprotected_commits: Option<UnprotectedCommits>,
     /// Set on the primary if it has stopped waiting for its synchronous standbys by itself. Holds the explanation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asynchronous_fallback: Option<String>,
     /// Set on the primary if it could not become a standby after a switchover. Holds the explanation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_follow: Option<String>,
     /// Set on the primary if a standby keeps it from truncating its transaction log. Holds the explanation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_log_truncation: Option<String>,
     /// Set on the primary if its log does not reach the archive. Holds the explanation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive_failure: Option<String>,
     /// On the primary, the standby names under which more than one server replicates.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

@@ -11,6 +11,7 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::CaError;
 use crate::clock::Clock;
@@ -20,15 +21,14 @@ use crate::private_files;
 /// The ledger's file name in the CA directory.
 pub const LEDGER_FILE: &str = "issued.jsonl";
 
+#[skip_serializing_none]
 #[derive(Debug, Serialize, Deserialize)]
 struct CaLedgerEntry {
     at: String,
     identity: String,
     /// The serial number of the invitation's certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     invitation: Option<String>,
     /// The public key in the issued certificate. `None` if this entry records a new invitation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
 }
 

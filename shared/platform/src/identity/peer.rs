@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustls_pki_types::CertificateDer;
-use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 
 use super::{
     CertificateIdentityError, CertificateValidity, Identity, IdentityName, OperatorRole, RevocationId, RevocationList,
@@ -100,12 +99,6 @@ impl From<PeerAuthError> for tonic::Status {
 /// Returns the identity of the request's sender.
 pub fn of_request<T>(request: &tonic::Request<T>) -> Result<Identity, PeerAuthError> {
     of_certificates(request.peer_certs(), SystemTime::now())
-}
-
-/// Returns the sender's identity from HTTP request extensions, for use in middleware.
-pub fn of_extensions(extensions: &http::Extensions) -> Result<Identity, PeerAuthError> {
-    let certificates = extensions.get::<TlsConnectInfo<TcpConnectInfo>>().and_then(TlsConnectInfo::peer_certs);
-    of_certificates(certificates, SystemTime::now())
 }
 
 /// Rejects a caller whose certificate was revoked. A missing or unreadable certificate passes here, and is rejected

@@ -1,10 +1,8 @@
 //! Receives Windows console events and service manager requests.
 
-use std::{
-    io,
-    sync::{Mutex, PoisonError},
-};
+use std::io;
 
+use parking_lot::Mutex;
 use tokio::{
     signal::windows::{CtrlBreak, CtrlC, CtrlClose, CtrlShutdown, ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown},
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
@@ -25,7 +23,7 @@ static LISTENER: Mutex<Option<UnboundedSender<ProcessSignal>>> = Mutex::new(None
 
 /// Forwards a service manager request. Returns whether the process is listening.
 pub fn forward_signal(signal: ProcessSignal) -> bool {
-    let listener = LISTENER.lock().unwrap_or_else(PoisonError::into_inner);
+    let listener = LISTENER.lock();
     listener.as_ref().is_some_and(|listener| listener.send(signal).is_ok())
 }
 
@@ -41,7 +39,7 @@ pub struct SignalReceiver {
 impl SignalReceiver {
     pub fn listen() -> io::Result<Self> {
         let (sender, manager) = unbounded_channel();
-        *LISTENER.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
+        *LISTENER.lock() = Some(sender);
         let (interrupt, terminate) = (ctrl_c()?, ctrl_break()?);
         Ok(Self { interrupt, terminate, close: ctrl_close()?, shutdown: ctrl_shutdown()?, manager })
     }

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::CertificateDer;
 use tokio::sync::watch;
@@ -142,7 +143,7 @@ impl ReloadableTlsIdentity {
     /// Remembers a client's verified certificate, even if it is revoked.
     pub(super) fn record_client(&self, chain: Option<&[CertificateDer<'_>]>) {
         let Some((identity, validity)) = chain.and_then(|chain| read_certificate(chain.first()?).ok()) else { return };
-        let mut presented = self.presented();
+        let mut presented = self.presented.lock();
         let before = presented.get(&identity.subject());
         let revocation = validity.after_revocation.or(before.and_then(|before| before.revocation));
         let replaced_at = validity.replaced_at.max(before.and_then(|before| before.replaced_at));
@@ -152,23 +153,19 @@ impl ReloadableTlsIdentity {
     /// Returns the revocation ID in the last replacement certificate that `subject` connected with, if any. It proves
     /// that the subject has obtained a new certificate since that revocation.
     pub fn presented_revocation(&self, subject: &CertificateSubject) -> Option<RevocationId> {
-        self.presented().get(subject)?.revocation
+        self.presented.lock().get(subject)?.revocation
     }
 
     /// Returns the latest replacement time in any certificate that `subject` connected with.
     pub fn presented_replacement_time(&self, subject: &CertificateSubject) -> Option<ReplacementTime> {
-        self.presented().get(subject)?.replaced_at
+        self.presented.lock().get(subject)?.replaced_at
     }
 
     /// Returns the clients that last connected with a certificate that is now revoked.
     pub fn revoked_clients(&self) -> Vec<Identity> {
-        let (revoked, presented) = (self.revoked.borrow().clone(), self.presented());
+        let (revoked, presented) = (self.revoked.borrow().clone(), self.presented.lock());
         let refused = presented.values().filter(|last| revoked.covers(&last.identity, last.validity));
         refused.map(|last| last.identity.clone()).collect()
-    }
-
-    fn presented(&self) -> MutexGuard<'_, BTreeMap<CertificateSubject, PresentedCertificates>> {
-        self.presented.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn revoked(&self) -> watch::Receiver<Arc<RevocationList>> {

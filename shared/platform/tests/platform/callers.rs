@@ -14,7 +14,6 @@ fn request_without_client_certificate_is_unauthenticated() {
         "BTN-0301 the connection has no client certificate. See \"baton ca --help\" to issue one, and put \
          ca.pem, cert.pem and key.pem in the identity directory."
     );
-    assert_eq!(identity::of_extensions(&http::Extensions::new()), Err(PeerAuthError::NoCertificate));
 }
 
 #[test]

@@ -2,17 +2,17 @@
 
 use baton_model::ids::{ComponentName, HostRole};
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientEndpointView {
     pub kind: ClientEndpointKind,
     /// Empty if an expression computes it for each host.
     pub address: String,
     /// The component that reports the endpoint's health.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub component: Option<ComponentName>,
     /// The role of the shared hosts that run the endpoint.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<HostRole>,
 }
 

@@ -19,6 +19,7 @@ use baton_model::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{
     AutoFailoverMode, ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, MemberStanding, RepairView,
@@ -31,12 +32,12 @@ use crate::{
     verdict::GroupVerdict,
 };
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GroupView {
     pub name: GroupName,
     pub description: String,
     /// The product whose runbooks the group uses, from the group file.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub product: Option<String>,
     pub primary: MemberName,
     pub epoch: Epoch,
@@ -46,24 +47,18 @@ pub struct GroupView {
     /// Hosts that the whole group shares and that belong to no single member, by host role.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub roles: BTreeMap<HostRole, Vec<HostView>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_run: Option<RunSummary>,
     /// The group's last run, if it was aborted and left partial changes that have not been resolved yet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<RunSummary>,
     /// The last run that was rolled back automatically. Cleared when a later run succeeds, or when an operator
     /// acknowledges the rollback.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<RollbackRecord>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_hosts: Vec<SkippedHostView>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owed: Option<OwedStepsView>,
     /// The time at which monitoring found that synchronous replication was off, although a run had turned it on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_off_since: Option<Moment>,
     /// The synchronous standby set, if the group has a `replication` section.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<GroupReplicationView>,
     /// The group's repairs, highest priority first. Empty unless the automatic mode is `on`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -73,7 +68,6 @@ pub struct GroupView {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub runbook_digests: BTreeMap<RunbookName, Digest>,
     /// Absent if the group uses no built-in product, or if the coordinator is too old to report it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expansion: Option<ExpansionStamp>,
     /// Conditions that restrict a switchover or failover, such as an old primary that has not rejoined or a failover
     /// that no operator has reviewed. Empty for a healthy group.
@@ -91,30 +85,23 @@ pub struct GroupView {
     pub wrong_power_devices: Vec<HostName>,
     /// Set if there is a second primary, or if the primary was changed outside Baton. It is set only after two
     /// consecutive replication checks have shown this.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drift: Option<UnexpectedPrimaryView>,
     /// The time of the coordinator cluster's disaster recovery, if the group's primary has not been confirmed since
     /// then. The group is blocked until an operator confirms which member is primary.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
     /// Evidence from a host that the coordinators' record of this group is outdated. While this is set, the recorded
     /// primary is treated as unconfirmed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
     /// The hosts under emergency control.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub emergency: BTreeMap<HostName, EmergencyHost>,
     /// See [`super::ClusterView::recovery_obstacle`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_obstacle: Option<super::RecoveryObstacle>,
     /// Set if this is the last known state of a coordinator without a quorum.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale: Option<StaleStateView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub components: Vec<ComponentView>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseView>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<AutoFailoverView>,
     /// Corrective actions that agents took without being instructed by a coordinator, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -126,23 +113,18 @@ pub struct GroupView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alike: Vec<ConfigDriftView>,
     /// The group's recovery objectives (RTO and RPO).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objective: Option<RecoveryObjective>,
     /// The last measured downtime of a role transfer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// The last automatic failover that has moved the role and ended, while its run is kept.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failover: Option<super::AutomaticFailoverView>,
     /// When the next drill is due, if the objective sets a drill interval.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_due: Option<Moment>,
     /// The group's rehearsals and drills. An unfinished rehearsal is here and not in `open_run`, because it delays
     /// nothing.
     #[serde(default, skip_serializing_if = "super::FailoverTestsView::is_empty")]
     pub tests: super::FailoverTestsView,
     /// A pending or missed scheduled run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booking: Option<ScheduledRunView>,
     /// The number of past runs with each outcome, by runbook.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -154,7 +136,6 @@ pub struct GroupView {
     #[serde(default)]
     pub now: Moment,
     /// The component whose health means that the service is up.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served_by: Option<ComponentName>,
     /// The endpoints through which clients reach the primary, in that order. Only set for a single group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -164,7 +145,6 @@ pub struct GroupView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forecast: Vec<LossForecast>,
     /// [`GroupVerdict::of`] this view, for scripts. Older coordinators do not send it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<GroupVerdict>,
 }
 
@@ -194,11 +174,11 @@ impl GroupView {
 }
 
 /// A scheduled run.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledRunView {
     pub group: GroupName,
     pub runbook: RunbookName,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<MemberName>,
     pub at: Moment,
     pub by: ChangeAuthor,
@@ -206,7 +186,6 @@ pub struct ScheduledRunView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
     /// Why the run missed its start time. It will not be started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed: Option<String>,
 }
 
@@ -224,21 +203,19 @@ pub struct UnexpectedPrimaryView {
 }
 
 /// A component on one host, as its agent last reported it.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentView {
     pub component: ComponentName,
     pub host: HostName,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
     pub exclusive: bool,
     /// Whether the component is a virtual IP.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_ip: bool,
     /// Set if clients reach the primary through the component: the runbook that restores it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<RunbookName>,
     /// Whether the service is down while the component has failed on all of the primary's hosts. Default: `exclusive`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serves_clients: Option<bool>,
     /// Whether the runbook of the route can put the reported failure right.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -250,21 +227,16 @@ pub struct ComponentView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub server_commits: bool,
     /// The longest time that the probes need to detect a failure. Older coordinators do not send it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detection_time: Option<TimeSpan>,
     /// The component's health, or `None` if the leader has received no report about it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<ComponentHealth>,
     /// When the health last changed, by the host's clock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
     /// When the component was last probed, by the host's clock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Moment>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub what: String,
     /// Why the component is expected to be down, if it is. No alert is raised for it in that case.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_down: Option<ExpectedDowntimeReason>,
 }
 
@@ -326,25 +298,23 @@ pub struct LeaseView {
 }
 
 /// The automatic failover status of a group.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutoFailoverView {
     pub mode: AutoFailoverMode,
     /// A description of the failover policy: why failover is manual only, or which runbook starts automatically and
     /// when.
     pub what: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<ChangeAuthor>,
     /// Whether the pause is that of a planned stop, which ends when a primary accepts writes again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub group_stopped: bool,
     /// Set if automatic failover is disabled because one has already happened. It stays disabled until a failback, or
     /// until an operator runs `baton auto rearm`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited: Option<FailoverDisarmedView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub judged: Vec<FailoverDecisionView>,
     /// Why no automatic failover can start although it is on, with the remedy. Only a stored group can be in this state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_consent: Option<String>,
     /// Components whose failure triggers automatic failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -409,6 +379,7 @@ pub struct AgentInterventionView {
     pub failed: bool,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunbookView {
     pub name: RunbookName,
@@ -421,10 +392,8 @@ pub struct RunbookView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub asks: Vec<String>,
     /// The last run of this runbook that transferred the primary role successfully, if it is still in the run history.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub practised: Option<LastPrimaryChangeView>,
     /// Whether the runbook could run now; `None` if not checked yet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<RunbookReadinessView>,
     /// The runbook's inputs. Only set when a single group is requested.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -459,10 +428,10 @@ pub struct RunbookReadinessView {
     pub left_out: Vec<String>,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberView {
     pub name: MemberName,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
     pub primary: bool,
     pub standing: MemberStanding,
@@ -470,14 +439,11 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub because: String,
     /// When the member became detached or lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
     /// The run that marked the member as detached (no longer a valid standby).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<RunId>,
     /// The command that brings a detached, lost or broken member back into replication, if one of the group's runbooks can do
     /// that.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way_back: Option<String>,
     /// Whether the command in `way_back` uses a runbook that also makes this member primary. If so, the command only
     /// shows the plan and does not start a run.
@@ -491,7 +457,6 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
     /// The member's replication status, or `None` if the group does not monitor its replication.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<MemberReplicationStatus>,
     pub hosts: Vec<HostView>,
     /// The highest replication lag seen in each minute of the last hour, oldest first. A new leader starts empty.
@@ -545,34 +510,28 @@ pub struct DuplicateAgentView {
 }
 
 /// One row of `baton hosts`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostView {
     pub name: HostName,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     pub groups: Vec<GroupName>,
     /// Coordinators that are connected to the host's agent.
     pub reached_by: Vec<String>,
     /// Coordinators that reported no connection to the host's agent.
     pub not_reached_by: Vec<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// When the agent disconnected from the leader, if it is currently disconnected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_since: Option<Moment>,
     /// When the agent's certificate expires, if the agent is connected and reports it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<Moment>,
     /// Why the agent cannot load its identity files. It still uses those that it loaded earlier.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity_error: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duplicate_agent: Option<DuplicateAgentView>,
     /// Whether the agent is disconnected because its certificate is revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub revoked: bool,
     /// Memory and load, if the agent is connected and reports them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<HostResources>,
     /// Whether no step, probe or sample of the group runs on this host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

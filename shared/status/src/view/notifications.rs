@@ -8,6 +8,7 @@ use baton_model::{
     time::Moment,
 };
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationsView {
@@ -21,16 +22,16 @@ pub struct NotificationsView {
 }
 
 /// The status of the heartbeat sent to an external monitor.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ExternalMonitorHeartbeatView {
     /// When this leader last sent a heartbeat.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Moment>,
     /// Why the last attempt failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationChannelView {
     pub name: ChannelName,
@@ -40,17 +41,13 @@ pub struct NotificationChannelView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<GroupName>,
     /// The hours in which only critical notifications are sent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quiet: Option<String>,
     /// The last successfully delivered notification.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard: Option<LastNotificationDeliveryView>,
     /// Whether every coordinator delivered the last test. Absent if there was none since the file changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub test_passed: Option<bool>,
     /// The number of pending notifications.
     pub owed: usize,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mute: Option<FailingNotificationChannelView>,
 }
 

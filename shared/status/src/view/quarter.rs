@@ -6,6 +6,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
 };
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// The output of `baton report --quarter`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,10 +18,10 @@ pub struct QuarterlyReportView {
 }
 
 /// Statistics for a group's runs that finished in the quarter.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupQuarterlyStats {
     pub group: GroupName,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objective: Option<RecoveryObjective>,
     pub runs: usize,
     /// The number of runs that did not succeed.
@@ -32,16 +33,13 @@ pub struct GroupQuarterlyStats {
     #[serde(default)]
     pub drills: usize,
     /// The longest downtime and the run that caused it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_outage: Option<LongestOutage>,
     /// The number of role transfers whose downtime was not measured.
     pub unmeasured: usize,
     /// The worst-case data loss of a single role transfer, measured in time. `None` if there was no transfer, or if the
     /// loss of any transfer is unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worst_loss: Option<TimeSpan>,
     /// When the next drill is due, if the objective sets a drill interval.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_due: Option<Moment>,
     /// The run history was truncated, so the first runs of the quarter may be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

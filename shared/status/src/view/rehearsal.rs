@@ -8,6 +8,7 @@ use baton_model::{
     time::Moment,
 };
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -39,6 +40,7 @@ impl FailoverTestsView {
     }
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RehearsalView {
     pub run: RunId,
@@ -46,14 +48,13 @@ pub struct RehearsalView {
     pub member: MemberName,
     /// When the run ended.
     pub at: Moment,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
     /// When the last rehearsal of this runbook that passed on this member started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_passed: Option<Moment>,
     pub result: RehearsalResult,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastDrillView {
     pub run: RunId,
@@ -62,8 +63,6 @@ pub struct LastDrillView {
     /// False if the run was aborted or rolled back, or a failed step was skipped.
     pub succeeded: bool,
     /// Absent if the run ended before it moved the role.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<MemberName>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
 }

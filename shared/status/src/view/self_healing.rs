@@ -8,6 +8,7 @@ use baton_model::{
     time::Moment,
 };
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// After this many failures in a row, a repair is not expected to succeed without an operator.
 const PERSISTENT_FAILURES: usize = 3;
@@ -82,15 +83,14 @@ pub struct RepairView {
 }
 
 /// The recent attempts of one repair for one member.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairAttemptsView {
     /// The number of recent failures in a row.
     pub failures: usize,
     /// When the rate limit allows another start, if it does not now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exhausted_until: Option<Moment>,
     /// The run of the last of these failures, unless it has been pruned.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_run: Option<RunId>,
     /// Why that run failed.
     #[serde(default, skip_serializing_if = "String::is_empty")]

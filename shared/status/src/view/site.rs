@@ -11,6 +11,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
 };
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{GroupPhases, PlanView, RunPhaseView, RunSummary};
 
@@ -22,6 +23,7 @@ pub fn site_move_kind(forced: bool) -> &'static str {
 }
 
 /// The output of `baton plan --from SITE --to SITE`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SitePlanView {
     pub from: SiteName,
@@ -37,10 +39,8 @@ pub struct SitePlanView {
     pub unfinished: Vec<SiteMoveId>,
     pub warnings: Vec<String>,
     /// When the move would start, if it is to be scheduled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Moment>,
     /// Set for a drill: the time until the groups move back.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_stay: Option<TimeSpan>,
 }
 
@@ -96,6 +96,7 @@ pub fn site_blocked_error(from: &SiteName, blocked: &BTreeMap<GroupName, Fault>)
     (!blocked.is_empty()).then(|| Fault::new(btn::SITE_MOVE_BLOCKED, message, remedy))
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SitePlanGroupView {
     pub group: GroupName,
@@ -104,12 +105,9 @@ pub struct SitePlanGroupView {
     /// The group's dependencies that move too. It is down until they have moved.
     pub depends_on: BTreeSet<GroupName>,
     /// The downtime of the group's last run of this runbook, if it was measured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_downtime: Option<TimeSpan>,
     /// The phases of that run, while it is stored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_phases: Option<GroupPhases>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rto: Option<TimeSpan>,
     pub preview: PlanView,
 }
@@ -121,6 +119,7 @@ impl SitePlanGroupView {
 }
 
 /// The output of `baton show` and `baton watch` for a site move.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SiteMoveView {
     pub id: SiteMoveId,
@@ -129,9 +128,7 @@ pub struct SiteMoveView {
     pub forced: bool,
     pub phase: SiteMovePhase,
     pub started: ChangeAuthor,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aborted: Option<ChangeAuthor>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Moment>,
     /// Sorted by `order`. Groups that the caller may not see are omitted.
     pub groups: Vec<SiteMoveGroupView>,
@@ -139,7 +136,6 @@ pub struct SiteMoveView {
     pub left_behind: BTreeMap<GroupName, String>,
     pub now: Moment,
     /// Set if the access file does not allow the caller to pause, resume or abort the move. Holds the reason.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
 
@@ -185,6 +181,7 @@ impl SiteMovePhase {
     }
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SiteMoveGroupView {
     pub group: GroupName,
@@ -199,10 +196,8 @@ pub struct SiteMoveGroupView {
     /// The current step, or why the run waits or has failed.
     pub detail: String,
     pub transferred: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// Absent once the run has been pruned.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<RunSummary>,
 }
 

@@ -1,5 +1,5 @@
 //! Compatibility tests for the data of features added after the first release. These are scheduled runs, drills,
-//! downtime measurement, rschedule cancel readiness checks, notifications, access rules, certificate revocation and the audit
+//! downtime measurement, runbook readiness checks, notifications, access rules, certificate revocation and the audit
 //! trail. The cluster enables them in stages, called feature levels 2 to 6.
 //!
 //! A release's recorded data may be used many years later, so its pending scheduled runs are due in 2100 or later.
@@ -78,7 +78,7 @@ pub fn record(installation: &RecordedInstallation) {
         "a new century",
     ]);
 
-    wait_for(installation, &["status", "stall"], "a rschedule cancel is not ready", |view| {
+    wait_for(installation, &["status", "stall"], "a runbook is not ready", |view| {
         view["runbooks"].as_array().into_iter().flatten().any(|runbook| runbook["ready"]["state"] == "not_ready")
     });
     poll_until(SLOW_TIMEOUT, "the missed run is reported", || match notifications(installation, "journal").len() {
@@ -192,10 +192,10 @@ pub fn check_changes(installation: &RecordedInstallation, observe: ResponseCompa
     assert_eq!(notifications(installation, "journal").len(), 1, "a delivered notification is not sent again");
     for line in [
         "--identity operators/shift run stall paint --yes",
-        "--identity operators/shift unbook kiosk -r cancelled",
+        "--identity operators/shift schedule cancel kiosk -r cancelled",
         "--identity operators/shift switchover kiosk --yes --detach -r now",
         "watch kiosk-2",
-        "unbook stall -r seen",
+        "schedule cancel stall -r seen",
         "drill postpone kiosk -r again",
         "notifications test journal",
         "apply ../groups/access.yaml ../groups/notices.yaml -r again",

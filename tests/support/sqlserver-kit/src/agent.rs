@@ -4,9 +4,10 @@ use std::{cell::Cell, collections::BTreeMap, path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_trait::async_trait;
-use baton_agent_actions::bind;
+// Only its implementations of `BindAction` are used.
+use baton_agent_actions as _;
 use baton_agent_host::{
-    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, BindAction as _, HostAction},
     policy::Policy,
     secrets::{Secret, SecretProvider},
     system::HostServiceEnvironment,
@@ -31,6 +32,40 @@ impl SecretProvider for ServerPasswords {
     async fn secret(&self, name: &str) -> Result<Secret, Fault> {
         Ok(Secret::new(self.0.get(name).cloned().expect("connections name only the servers' passwords")))
     }
+}
+
+/// Binds only the actions for SQL Server, so that the lab need not link all the others.
+fn bind(action: &Action) -> Result<Box<dyn HostAction>> {
+    Ok(match action {
+        Action::MssqlAgSynchronized(params) => params.bind()?,
+        Action::MssqlAgRole(params) => params.bind()?,
+        Action::MssqlAgSample(params) => params.bind()?,
+        Action::MssqlAgFailover(params) => params.bind()?,
+        Action::MssqlAgForceFailover(params) => params.bind()?,
+        Action::MssqlAgFence(params) => params.bind()?,
+        Action::MssqlAgDemote(params) => params.bind()?,
+        Action::MssqlAgRequireSecondaries(params) => params.bind()?,
+        Action::MssqlAgResume(params) => params.bind()?,
+        Action::MssqlAgSuspend(params) => params.bind()?,
+        Action::MssqlAgSetMode(params) => params.bind()?,
+        Action::MssqlAgAdd(params) => params.bind()?,
+        Action::MssqlAgApplyLogs(params) => params.bind()?,
+        Action::MssqlAgJoin(params) => params.bind()?,
+        Action::MssqlAgLeave(params) => params.bind()?,
+        Action::MssqlBackup(params) => params.bind()?,
+        Action::MssqlRestore(params) => params.bind()?,
+        Action::MssqlKillConnections(params) => params.bind()?,
+        Action::MssqlLogShippingState(params) => params.bind()?,
+        Action::MssqlLogShippingRemove(params) => params.bind()?,
+        Action::MssqlLogShippingCopy(params) => params.bind()?,
+        Action::MssqlLogShippingApply(params) => params.bind()?,
+        Action::MssqlLogShippingRecover(params) => params.bind()?,
+        Action::MssqlLogShippingFence(params) => params.bind()?,
+        Action::MssqlLogShippingPrimary(params) => params.bind()?,
+        Action::MssqlLogShippingSecondary(params) => params.bind()?,
+        Action::SqlQuery(params) => params.bind()?,
+        other => bail!("{} is not an action for SQL Server", other.name()),
+    })
 }
 
 pub struct AgentActions<'a> {

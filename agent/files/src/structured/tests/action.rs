@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use baton_agent_host::action::test_support::ActionTestFixture;
+use baton_action_kit::ActionTestFixture;
 use baton_model::outcome::DryRunObservation;
 
 use super::*;

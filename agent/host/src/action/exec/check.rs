@@ -160,8 +160,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::action::test_support::ActionTestFixture;
     use crate::test_binder::action;
+    use crate::test_support::ActionTestFixture;
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -8,14 +8,8 @@ use baton_test_kit::poll::wait_for;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::{
-    action::{
-        ActionFailure,
-        test_support::{ActionTestFixture, is_root},
-    },
-    system::processes,
-    test_binder::action,
-};
+use crate::test_support::{ActionTestFixture, is_root};
+use crate::{action::ActionFailure, system::processes, test_binder::action};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

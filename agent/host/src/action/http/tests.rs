@@ -10,8 +10,9 @@ use baton_model::{
 use baton_test_kit::poll::wait_for;
 use serde_json::{Value, json};
 
+use crate::test_support::ActionTestFixture;
 use crate::{
-    action::{ActionFailure, ActionSuccess, test_support::ActionTestFixture},
+    action::{ActionFailure, ActionSuccess},
     test_binder::action,
 };
 

@@ -11,7 +11,7 @@ use baton_model::time::TimeSpan;
 use baton_test_kit::poll::block_until;
 
 use super::*;
-use crate::action::test_support;
+use crate::test_support;
 
 /// Creates and starts shell scripts at paths that are unique on this machine, and kills their processes when dropped.
 struct ProcessFixture {

@@ -15,8 +15,9 @@ use tokio::{
     net::TcpListener,
 };
 
+use crate::test_support::ActionTestFixture;
 use crate::{
-    action::{ActionFailure, HostAction, test_support::ActionTestFixture},
+    action::{ActionFailure, HostAction},
     system::StrayProcessDetector,
     test_binder::action,
 };

@@ -17,11 +17,9 @@ use tokio::{
 };
 
 use super::probe::{ProbeOutcome, run_probe_with_resolver};
-use crate::{
-    action::{ActionFailure, test_support::ActionTestFixture},
-    system::loopback::{StaticDnsResolver, UnresponsiveListener},
-    test_binder::action,
-};
+use crate::test_support::ActionTestFixture;
+use crate::test_support::loopback::{StaticDnsResolver, UnresponsiveListener};
+use crate::{action::ActionFailure, test_binder::action};
 
 const LONG: Duration = Duration::from_secs(20);
 

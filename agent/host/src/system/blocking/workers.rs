@@ -4,11 +4,12 @@
 
 use std::{
     io,
-    sync::{Mutex, MutexGuard, PoisonError, mpsc},
+    sync::mpsc,
     thread::{self, ThreadId},
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +25,7 @@ struct IdleWorker {
 
 fn idle_workers() -> MutexGuard<'static, Vec<IdleWorker>> {
     static IDLE: Mutex<Vec<IdleWorker>> = Mutex::new(Vec::new());
-    IDLE.lock().unwrap_or_else(PoisonError::into_inner)
+    IDLE.lock()
 }
 
 /// Starts the job at once, on an idle thread if there is one.

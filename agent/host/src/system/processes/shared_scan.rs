@@ -4,10 +4,11 @@
 //! Runtimes share no scans, so that fencing never waits for the executor's thread.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Instant,
 };
 
+use parking_lot::Mutex;
 use tokio::runtime;
 
 use super::{ProcessInfo, protected_pids, read_all, scan_processes, table};
@@ -18,7 +19,7 @@ type LatestScan = tokio::sync::Mutex<Option<(Instant, Arc<[ProcessInfo]>)>>;
 
 fn latest_scan() -> Arc<LatestScan> {
     static SCANS: Mutex<Vec<(runtime::Id, Weak<LatestScan>)>> = Mutex::new(Vec::new());
-    let (runtime, mut scans) = (runtime::Handle::current().id(), SCANS.lock().unwrap_or_else(PoisonError::into_inner));
+    let (runtime, mut scans) = (runtime::Handle::current().id(), SCANS.lock());
     scans.retain(|(_, scan)| scan.strong_count() > 0);
     scans.iter().filter(|(owner, _)| *owner == runtime).find_map(|(_, scan)| scan.upgrade()).unwrap_or_else(|| {
         let scan = Arc::default();

@@ -10,7 +10,7 @@ use baton_test_kit::poll::wait_for;
 use rustix::io::Errno;
 
 use super::*;
-use crate::action::test_support::is_root;
+use crate::test_support::is_root;
 
 fn selector(program: &str) -> ProcessSelector {
     ProcessSelector { program: Some(program.to_owned()), ..ProcessSelector::default() }

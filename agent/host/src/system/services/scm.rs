@@ -8,14 +8,11 @@
 //! The agent refuses to control a service that a Windows failover cluster manages, because the cluster would restart or
 //! move it.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::outcome::Fault;
+use parking_lot::Mutex;
 
 use super::{
     ManagedServiceState, ServiceManager, ServiceStartOutcome, ServiceStateChangeStream, untracked_processes_error,
@@ -160,7 +157,7 @@ impl Scm {
 
     /// Remembers the service's process for [`ServiceManager::leftover_processes`]. A shared process outlives the service.
     fn watch_process(&self, status: &ScmServiceStatus) {
-        let mut watched = self.stopped_processes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = self.stopped_processes.lock();
         let is_new = |pid: &i32| status.has_own_process && watched.iter().all(|process| process.pid != *pid);
         let process = status.pid.filter(is_new).and_then(processes::read_process);
         watched.extend(process);
@@ -257,7 +254,7 @@ impl ServiceManager for Scm {
     }
 
     async fn leftover_processes(&self, _: &str, _: &ActionContext) -> Result<Vec<String>, Fault> {
-        let stopped_processes = self.stopped_processes.lock().unwrap_or_else(PoisonError::into_inner);
+        let stopped_processes = self.stopped_processes.lock();
         Ok(stopped_processes.iter().filter(|process| process.is_alive()).map(ProcessInfo::to_string).collect())
     }
 

@@ -13,7 +13,8 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use crate::{action::test_support::ActionTestFixture, test_binder::action};
+use crate::test_binder::action;
+use crate::test_support::ActionTestFixture;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -3,15 +3,10 @@
 //! A lookup may need a domain controller, which may not respond. Each SID is mapped to a synthetic uid, valid only
 //! within this process, so that users can be compared as on Linux.
 
-use std::{
-    io,
-    path::Path,
-    ptr,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{io, path::Path, ptr, time::Duration};
 
 use baton_platform::private_files;
+use parking_lot::Mutex;
 use windows_sys::Win32::{
     Foundation::{ERROR_INSUFFICIENT_BUFFER, ERROR_NONE_MAPPED},
     Security::{LookupAccountNameW, SID_NAME_USE},
@@ -41,7 +36,7 @@ static SID_TABLE: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Returns the synthetic uid of a SID, assigning a new one if needed.
 pub fn uid_of_sid(sid: &str) -> u32 {
-    let mut table = SID_TABLE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut table = SID_TABLE.lock();
     let number = table.iter().position(|known| known == sid).unwrap_or_else(|| {
         table.push(sid.to_owned());
         table.len() - 1
@@ -61,7 +56,7 @@ pub async fn find(name: &str, timeout: Duration) -> io::Result<Option<OsUser>> {
 
 /// A user's name for messages, or the SID.
 pub fn display_name(uid: u32) -> String {
-    let sid = SID_TABLE.lock().unwrap_or_else(PoisonError::into_inner).get(uid as usize).cloned();
+    let sid = SID_TABLE.lock().get(uid as usize).cloned();
     let sid = sid.unwrap_or_else(|| "nobody".to_owned());
     let known = WELL_KNOWN_ACCOUNTS.iter().find(|(_, known)| *known == sid);
     known.map_or(sid, |(name, _)| (*name).to_owned())

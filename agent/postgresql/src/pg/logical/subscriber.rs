@@ -5,17 +5,14 @@
 //! unreachable publisher. Only a conflict keeps increasing `apply_error_count` (PostgreSQL 15 and later), so the
 //! counter is compared with an earlier value. If there is no earlier value, the state is reported as `disconnected`.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use baton_agent_host::action::ActionContext;
 use baton_model::{
     action::pg::PgLogicalStateParams,
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus},
 };
+use parking_lot::Mutex;
 
 use super::{NEWEST_TABLES_MAX, STREAM};
 use crate::postgres::{PgError, PgSession};
@@ -169,7 +166,7 @@ async fn read_subscription(session: &PgSession, name: &str) -> Result<Option<PgS
 /// Updates the subscription's history, and returns its state and last known LSN. A `Broken` state persists even if the
 /// publisher goes down, until a worker is healthy or the subscription is disabled.
 fn update_history(key: (String, String), subscription: &PgSubscriptionStatus) -> (ReplicationState, Option<u64>) {
-    let mut histories = SUBSCRIPTION_HISTORIES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut histories = SUBSCRIPTION_HISTORIES.lock();
     if histories.len() >= HISTORIES_MAX && !histories.contains_key(&key) {
         histories.pop_first();
     }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use baton_agent_host::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     secrets::Secret,
-    system::tcp_peer::tcp_peer,
+    system::tcp_sockets::tcp_peer,
 };
 use baton_model::{
     action::replica::ReplicaCheckUpstreamParams,

@@ -5,12 +5,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use baton_agent_host::action::ActionContext;
 use baton_model::outcome::Fault;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::libraries;
@@ -92,7 +92,7 @@ impl DatabaseSurvey {
         session: &PgSession,
         context: &ActionContext,
     ) -> Result<Self, Fault> {
-        let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || KNOWN.lock();
         let mut databases = known().get(&server.data).cloned().unwrap_or_default();
         if let Some(login) = server.socket_login(status).filter(|_| depth != SurveyDepth::Known) {
             let names: BTreeSet<String> =

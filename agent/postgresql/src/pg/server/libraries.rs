@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -12,6 +11,7 @@ use baton_agent_host::{
     system::blocking::{self, BlockingCallHandle},
 };
 use baton_model::outcome::Fault;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::program::run_as_owner;
@@ -67,7 +67,7 @@ pub async fn find_unusable(
 
 /// Finds nothing on a host without `ldd`.
 async fn find_missing_dependency(file: PathBuf, server: &LocalPgServer, context: &ActionContext) -> Option<String> {
-    let resolved = || RESOLVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let resolved = || RESOLVED.lock();
     if resolved().get(&file).is_some_and(|at| at.elapsed() < RESOLVED_LIFETIME) {
         return None;
     }

@@ -5,8 +5,9 @@ use std::{
     fs::{self, File},
     io::{Read as _, Seek as _, SeekFrom},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
+
+use parking_lot::Mutex;
 
 use crate::postmaster::{LocalPgServer, LocalPgServerStatus};
 
@@ -25,7 +26,7 @@ static STANDARD_ERROR: Mutex<BTreeMap<PathBuf, PathBuf>> = Mutex::new(BTreeMap::
 pub fn remember_location(server: &LocalPgServer, status: &LocalPgServerStatus) {
     let link = status.postmaster().and_then(|postmaster| fs::read_link(format!("/proc/{}/fd/2", postmaster.pid)).ok());
     if let Some(path) = link.filter(|path| path.is_absolute()) {
-        STANDARD_ERROR.lock().unwrap_or_else(PoisonError::into_inner).insert(server.data.clone(), path);
+        STANDARD_ERROR.lock().insert(server.data.clone(), path);
     }
 }
 
@@ -34,7 +35,7 @@ pub struct LogPositions(BTreeMap<PathBuf, u64>);
 
 impl LogPositions {
     pub fn read(server: &LocalPgServer) -> Self {
-        let remembered = STANDARD_ERROR.lock().unwrap_or_else(PoisonError::into_inner).get(&server.data).cloned();
+        let remembered = STANDARD_ERROR.lock().get(&server.data).cloned();
         let debian = format!("/var/log/postgresql/postgresql-{}.log", server.name.replace('/', "-"));
         // The logging collector writes this file.
         let collected = fs::read_to_string(server.data.join("current_logfiles")).unwrap_or_default();

@@ -3,39 +3,32 @@
 //!
 //! Commits that wait for a lost standby soon take every slot, and only a new synchronous setting releases them.
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use baton_agent_host::action::ActionContext;
+use parking_lot::Mutex;
 
 use crate::{postgres::PgSession, postmaster::LocalPgServer};
 
 /// The sessions by data directory.
 static RESERVED: Mutex<BTreeMap<PathBuf, PgSession>> = Mutex::new(BTreeMap::new());
 
-fn reserved() -> MutexGuard<'static, BTreeMap<PathBuf, PgSession>> {
-    RESERVED.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Offers a session to [`borrow`] until it is dropped.
 pub struct SessionReservation(PathBuf);
 
 impl SessionReservation {
     pub fn new(server: &LocalPgServer, session: &PgSession, context: &ActionContext) -> Self {
-        reserved().insert(server.data.clone(), session.share(context.limits()));
+        RESERVED.lock().insert(server.data.clone(), session.share(context.limits()));
         Self(server.data.clone())
     }
 }
 
 impl Drop for SessionReservation {
     fn drop(&mut self) {
-        reserved().remove(&self.0);
+        RESERVED.lock().remove(&self.0);
     }
 }
 
 pub(super) fn borrow(server: &LocalPgServer, context: &ActionContext) -> Option<PgSession> {
-    reserved().get(&server.data).map(|session| session.share(context.limits()))
+    RESERVED.lock().get(&server.data).map(|session| session.share(context.limits()))
 }

@@ -1,13 +1,10 @@
 //! Queries the replication state of a running primary or standby.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use baton_agent_host::action::PollBackoff;
 use baton_model::outcome::Fault;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::POLL_INTERVAL_MAX;
@@ -187,7 +184,7 @@ static UNCONFIRMED_SINCE: Mutex<BTreeMap<String, BTreeMap<String, Instant>>> = M
 
 pub async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSenderState>, Fault> {
     let rows = session.rows(WAL_SENDERS_QUERY, &[]).await?;
-    let mut servers = UNCONFIRMED_SINCE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut servers = UNCONFIRMED_SINCE.lock();
     let since = servers.entry(session.label().to_owned()).or_default();
     let waiting = rows.iter().flat_map(|row| {
         // The wait for replay lasts beyond the release of the commits. Otherwise the standby would block them again.

@@ -3,14 +3,10 @@
 //! A subscription has its own `synchronous_commit`, which is `off` by default. It then confirms rows to its publisher
 //! that no standby has, and the publisher never sends them again. `local` is the user's choice, and stays.
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use baton_model::outcome::Fault;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::ConnectedServer;
@@ -42,7 +38,7 @@ impl AsynchronousSubscriptions {
         let enabled = rows.iter().find(|row| row.get(2));
         let enabled = enabled.map(|row| format!("{} in {}", row.get::<_, &str>(1), row.get::<_, &str>(0)));
 
-        let failed = LAST_FAILURES.lock().unwrap_or_else(PoisonError::into_inner).get(&server.data).copied();
+        let failed = LAST_FAILURES.lock().get(&server.data).copied();
         let is_due = failed.is_none_or(|failed| failed.elapsed() >= RETRY_INTERVAL);
         Ok(Self { enabled, need_update: is_due && !rows.is_empty() })
     }
@@ -66,7 +62,7 @@ impl ConnectedServer<'_> {
                     self.context.output().line(format!("set {subject}"));
                 }
                 Err(reason) => {
-                    let mut failures = LAST_FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut failures = LAST_FAILURES.lock();
                     failures.insert(self.server.data.clone(), Instant::now());
                     self.context.output().line(format!("cannot set {subject}: {reason}"));
                 }

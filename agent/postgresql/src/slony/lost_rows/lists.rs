@@ -85,7 +85,7 @@ mod tests {
     use std::{fs, thread, time::Duration};
 
     use super::*;
-    use baton_agent_host::action::test_support::ActionTestFixture;
+    use baton_action_kit::ActionTestFixture;
 
     #[tokio::test]
     async fn large_lost_row_lists_are_written_intact_on_blocking_thread() {

@@ -198,7 +198,8 @@ fn hash(path: &Path, call: &BlockingCallHandle) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use baton_agent_host::{action::test_support::ActionTestFixture, system::blocking::IO_TIMEOUT};
+    use baton_action_kit::ActionTestFixture;
+    use baton_agent_host::system::blocking::IO_TIMEOUT;
 
     #[test]
     fn cleanup_removes_only_incomplete_backup_copies() {

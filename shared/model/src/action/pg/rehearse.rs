@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{PgServer, PgUpstream};
 use crate::{
@@ -75,6 +76,7 @@ pub struct PgRehearseParams {
 }
 
 /// A query or a program that tests the promoted copy.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "RehearsalCheck")]
@@ -82,7 +84,6 @@ pub struct PgRehearsalCheck {
     /// The name in reports.
     pub name: String,
     /// A query that must return the single value `true`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sql: Option<String>,
     /// A program and its arguments, instead of `sql`. It must exit with 0. `PGHOST` and `PGPORT` lead to the copy, as
     /// does 127.0.0.1.
@@ -92,7 +93,6 @@ pub struct PgRehearsalCheck {
     #[serde(default = "database")]
     pub database: String,
     /// The operating system user that runs the check. Default: the server's user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// Further environment variables, such as `PGUSER` and `PGPASSWORD`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

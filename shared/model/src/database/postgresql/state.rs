@@ -9,6 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use super::crashes::PgCrashHistory;
 use crate::{
@@ -159,6 +160,7 @@ pub struct WalSender {
     pub is_stalled: bool,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReplicationSlot {
     pub name: String,
@@ -169,10 +171,8 @@ pub struct ReplicationSlot {
     pub permanent: bool,
     /// Whether this is a copy of a logical slot whose catalog rows the primary may not be keeping. Only permanent slots
     /// report it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub unverified: Option<bool>,
     /// Only permanent logical slots report it, and released agents do not.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub decoding: Option<LogicalDecoding>,
     /// `wal_status`, which is empty if the slot was never used.
     #[serde(default)]

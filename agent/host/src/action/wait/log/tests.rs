@@ -4,10 +4,8 @@ use std::{fs, io::Write as _, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::{
-    action::{ActionFailure, test_support::ActionTestFixture},
-    test_binder::action,
-};
+use crate::test_support::ActionTestFixture;
+use crate::{action::ActionFailure, test_binder::action};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -96,7 +96,7 @@ pub fn signal_of(status: ExitStatus) -> Option<i32> {
     status.signal()
 }
 
-#[cfg(any(test, feature = "test-support"))]
+#[cfg(test)]
 pub fn status_of(code: i32) -> ExitStatus {
     ExitStatus::from_raw(code << 8)
 }

@@ -111,7 +111,7 @@ pub fn signal_of(_: ExitStatus) -> Option<i32> {
     None
 }
 
-#[cfg(any(test, feature = "test-support"))]
+#[cfg(test)]
 pub fn status_of(code: i32) -> ExitStatus {
     std::os::windows::process::ExitStatusExt::from_raw(code.cast_unsigned())
 }

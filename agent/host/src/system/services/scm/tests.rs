@@ -14,8 +14,9 @@ use super::{
     rules,
     test_support::{SimulatedScm, SimulatedService},
 };
+use crate::test_support::ActionTestFixture;
 use crate::{
-    action::{ActionContext, ActionFailure, test_support::ActionTestFixture},
+    action::{ActionContext, ActionFailure},
     system::{
         services::ServiceManager as _,
         start_condition::{StartPermitKey, StartPermitProvider},

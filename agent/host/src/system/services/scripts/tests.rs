@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::action::test_support::ActionTestFixture;
+use crate::test_support::ActionTestFixture;
 
 #[tokio::test]
 async fn service_state_is_read_from_init_script_when_bypassing_systemd() {

@@ -1,4 +1,7 @@
 //! Test support for actions: a context with a policy, secrets and temporary directories.
+#![cfg(unix)]
+
+pub mod loopback;
 
 use std::{
     collections::BTreeMap,
@@ -8,19 +11,18 @@ use std::{
 };
 
 use async_trait::async_trait;
+use baton_agent_host::{
+    action::{ActionContext, ActionContextOptions, ProgressNote},
+    policy::Policy,
+    secrets::{Secret, SecretProvider},
+    system::HostServiceEnvironment,
+};
 use baton_model::{
     ids::{HostName, StepId, TaskId},
     outcome::Fault,
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-
-use super::{ActionContext, ActionContextOptions, ProgressNote};
-use crate::{
-    policy::Policy,
-    secrets::{Secret, SecretProvider},
-    system::HostServiceEnvironment,
-};
 
 /// A temporary run directory that provides contexts for steps.
 pub struct ActionTestFixture {
@@ -47,7 +49,7 @@ impl SecretProvider for StaticSecretProvider {
 }
 
 impl ActionTestFixture {
-    #[expect(clippy::new_without_default, reason = "it creates a directory")]
+    #[allow(clippy::new_without_default, reason = "it creates a directory")]
     pub fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let (secrets, cancel) = (BTreeMap::new(), CancellationToken::new());
@@ -125,14 +127,14 @@ macro_rules! test_binder {
     ($($variant:ident),*) => {
         pub fn bind(
             action: &baton_model::action::Action,
-        ) -> Result<Box<dyn $crate::action::HostAction>, baton_model::outcome::Fault> {
+        ) -> Result<Box<dyn baton_agent_host::action::HostAction>, baton_model::outcome::Fault> {
             match action {
-                $(baton_model::action::Action::$variant(params) => $crate::action::BindAction::bind(params),)*
+                $(baton_model::action::Action::$variant(params) => baton_agent_host::action::BindAction::bind(params),)*
                 other => panic!("add {} to test_binder!", other.name()),
             }
         }
 
-        pub fn action(name: &str, params: serde_json::Value) -> Box<dyn $crate::action::HostAction> {
+        pub fn action(name: &str, params: serde_json::Value) -> Box<dyn baton_agent_host::action::HostAction> {
             bind(&baton_model::action::Action::parse(name, &params).expect("parameters")).expect("valid parameters")
         }
     };
