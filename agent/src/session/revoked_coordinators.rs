@@ -5,10 +5,11 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 use baton_platform::identity::{CertificateSubject, RevocationList};
+use parking_lot::Mutex;
 
 /// The coordinators' revocation reports. Clones share state.
 #[derive(Debug, Clone)]
@@ -44,7 +45,7 @@ impl RevokedCoordinators {
         revoked: HashMap<String, u64>,
         ids: HashMap<String, String>,
     ) -> RevocationList {
-        let mut reports = self.reports.lock().expect("the lock is never poisoned");
+        let mut reports = self.reports.lock();
         reports.insert(from.to_owned(), CertificateRevocationReport { coordinators, revoked, ids });
         let mut since: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
         for (name, revoked_at) in reports.values().flat_map(|reports| &reports.revoked) {

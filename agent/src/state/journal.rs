@@ -5,7 +5,7 @@
 
 use std::{
     fs,
-    io::{self, ErrorKind},
+    io::ErrorKind,
     panic::{AssertUnwindSafe, UnwindSafe, catch_unwind},
     path::Path,
     thread,
@@ -17,7 +17,7 @@ use redb::{
     backends::InMemoryBackend,
 };
 
-use baton_platform::{atomic_file, clock::Clock, os};
+use baton_platform::{atomic_file, clock::Clock, missing_files::remove_if_found, os};
 
 use crate::{
     lease,
@@ -231,12 +231,8 @@ impl Journal {
 /// temporary name and linked into place. Otherwise a power loss could leave a file that looks corrupt.
 fn create(path: &Path) -> Result<(), JournalError> {
     let temp_path = path.with_extension("creating");
-    let ignore_not_found = |removed: io::Result<()>| match removed {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    };
     // Remove the temporary file that an interrupted earlier attempt may have left behind.
-    ignore_not_found(fs::remove_file(&temp_path))?;
+    remove_if_found(&temp_path)?;
     if !path.exists() {
         drop(Database::create(&temp_path)?);
         // Use a hard link, which fails if the journal exists. A rename could overwrite a journal that another agent has
@@ -245,7 +241,7 @@ fn create(path: &Path) -> Result<(), JournalError> {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             linked => linked?,
         }
-        ignore_not_found(fs::remove_file(&temp_path))?;
+        remove_if_found(&temp_path)?;
     }
     // Sync the directory even if the file existed: its creator may have been killed before doing so.
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));

@@ -21,26 +21,15 @@ pub fn width(text: &str) -> usize {
 
 /// Wraps text at spaces to `width_max` characters. Existing newlines are kept.
 pub fn wrap(text: &str, width_max: usize) -> Vec<String> {
-    let width_max = width_max.max(10);
-    let mut lines = Vec::new();
-    for paragraph in text.trim_end().split('\n') {
-        let mut line = String::new();
-        for word in paragraph.split_whitespace() {
-            if !line.is_empty() && width(&line) + 1 + width(word) > width_max {
-                lines.push(std::mem::take(&mut line));
-            }
-            if !line.is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-        lines.push(line);
-    }
-    lines
+    text.trim_end().split('\n').flat_map(|paragraph| fill(paragraph, width_max.max(10), usize::MAX)).collect()
 }
 
 /// Like [`wrap`] for a single paragraph, but also splits words longer than a line. Returns at least one line.
 pub fn hard_wrap(text: &str, width_max: usize) -> Vec<String> {
+    fill(text, width_max, width_max.max(1))
+}
+
+fn fill(text: &str, width_max: usize, word_max: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
@@ -50,7 +39,7 @@ pub fn hard_wrap(text: &str, width_max: usize) -> Vec<String> {
             }
             _ => {
                 let characters: Vec<char> = word.chars().collect();
-                lines.extend(characters.chunks(width_max.max(1)).map(|part| part.iter().collect::<String>()));
+                lines.extend(characters.chunks(word_max).map(|part| part.iter().collect::<String>()));
             }
         }
     }

@@ -33,12 +33,12 @@ mod site_move;
 pub use site_move::{SiteMoveAction, SiteMoveRun, SiteMoveStart};
 
 /// One Raft log entry, as written by its proposer.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Proposal {
     pub author: ChangeAuthor,
     /// Identifies a request that the sender may retry after a timeout. A retry gets the original result and is not
     /// applied again.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
     pub command: LogCommand,
 }
@@ -173,6 +173,7 @@ pub struct DeliveredNotification {
     pub ended: bool,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "command")]
 pub enum LogCommand {
@@ -182,7 +183,6 @@ pub enum LogCommand {
         definition: GroupDefinition,
         /// The hosts whose lease requirements are unchanged. The proposer computes this, because the engine stores
         /// group files only as text.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         as_before: Option<HostsWithUnchangedLeaseRequirements>,
     },
     RemoveGroup {
@@ -197,11 +197,9 @@ pub enum LogCommand {
         plan: Box<ExecutionPlan>,
         digest: Digest,
         /// The operator's acceptance of possible data loss. Valid for this run only.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         acceptance: Option<Box<DataLossAcceptance>>,
         /// Describes the failure that triggered an automatic failover. Only a coordinator may set this field, and only
         /// for the runbook named in the group's automatic failover policy.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         cause: Option<String>,
     },
     /// Starts a repair. Only a coordinator may do so, and only within the repair's rate limit.
@@ -289,7 +287,6 @@ pub enum LogCommand {
         host: HostName,
         epoch: Epoch,
         /// Raft log index of the role assignment that the agent has confirmed.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         index: Option<u64>,
     },
     /// Records that a host cannot be trusted to fence itself: it runs a primary-only service when it should not, or it
@@ -311,11 +308,13 @@ pub enum LogCommand {
     RecordEmergency {
         group: GroupName,
         host: HostName,
+        #[serialize_always]
         record: Option<EmergencyHost>,
     },
     /// Records the epoch whose primary is lost, or with `None` that it has returned.
     RecordLostPrimary {
         group: GroupName,
+        #[serialize_always]
         epoch: Option<Epoch>,
     },
     /// Records that the group file no longer defines a lease and all earlier leases have expired.
@@ -447,7 +446,6 @@ pub enum LogCommand {
     /// Holds the run before the named step, or else before its next stage.
     PauseRun {
         run: RunId,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         before: Option<StepId>,
     },
     /// Opens the gate that holds the run if its condition is true, or handles a gate that cannot open.
@@ -547,10 +545,8 @@ pub enum LogCommand {
     Revoke {
         identity: String,
         /// The revocation's ID. Available since feature level 7.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         id: Option<String>,
         /// Takes the place of the entry's timestamp if it is later. Since feature level 8.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         replaced_until: Option<Moment>,
     },
 }

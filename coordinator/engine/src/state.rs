@@ -100,7 +100,7 @@ pub struct ReplicatedState {
     pub generation: u64,
     /// Raft log index of the last disaster recovery, or zero if there was none. A host is unaware of the recovery if
     /// its latest role assignment has a lower index. Since feature level 5.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "baton_model::is_default")]
     pub begun: u64,
     /// The last disaster recovery (restore or force-quorum). Since feature level 5.
     #[serde(rename = "anew", default, skip_serializing_if = "Option::is_none")]
@@ -155,13 +155,13 @@ pub struct RecoveryRecord {
 
 /// The head of the hash chain over all Raft log entries. Each entry's hash covers the previous hash, so tampering is
 /// detectable.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditTrailHead {
     pub entries: u64,
     pub digest: Digest,
     /// The head of a second hash chain, which covers the lines of the audit trail. Unlike Raft log entries, those lines
     /// survive log compaction. Since feature level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trail: Option<AuditChainHead>,
 }
 
@@ -171,6 +171,7 @@ impl Default for AuditTrailHead {
     }
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Group {
     /// The group's configuration. It is in an `Arc` because it contains whole files, which readers should not have to
@@ -190,9 +191,10 @@ pub struct Group {
     /// The latest results of periodic queries, by query name and host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub samples: GroupSamples,
+    #[serialize_always]
     pub open_run: Option<RunId>,
     pub last_run: u64,
-    #[serde(default, skip_serializing_if = "AutomaticFailoverState::is_default")]
+    #[serde(default, skip_serializing_if = "baton_model::is_default")]
     pub automatic: AutomaticFailoverState,
     #[serde(default, skip_serializing_if = "AgentInterventionAlerts::is_empty")]
     pub alerts: AgentInterventionAlerts,
@@ -209,10 +211,8 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ends: BTreeMap<RunbookName, RunResultCounts>,
     /// The group's scheduled run. Since feature level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booking: Option<ScheduledRun>,
     /// No automatic drill starts before this time. Since feature level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_put_off: Option<Moment>,
     /// The hosts that are trusted to fence themselves: their agents have acknowledged the lease for the current group
     /// file and epoch. An unreachable host counts as fenced after its lease expires only if it is listed here.
@@ -223,46 +223,39 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub doubted: BTreeMap<HostName, String>,
     /// Since feature level 9.
-    #[serde(default, skip_serializing_if = "LeaseSuspensionState::is_default")]
+    #[serde(default, skip_serializing_if = "baton_model::is_default")]
     pub suspension: LeaseSuspensionState,
     /// The hosts under emergency control. Since feature level 9.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub emergency: BTreeMap<HostName, EmergencyHost>,
     /// The epoch whose primary is lost. During it, agents spare a standby that is promoted by hand. Since feature level 9.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_lost_in: Option<Epoch>,
     /// Raft log index of the entry that applied the current group definition, or zero if it was not recorded.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "baton_model::is_default")]
     pub defined: u64,
     /// Lease settings from earlier group files in this epoch. Hosts may still hold leases that were granted under these
     /// settings.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_before: Option<GroupLeaseSettings>,
     /// Time of the disaster recovery, if the group's primary has not been confirmed since. Since feature level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
     /// Set if the primary is unconfirmed because a host has seen newer state than the coordinators. Describes what that
     /// host has seen. Since feature level 7.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
     /// The last automatic rollback. Cleared when a run succeeds or an operator acknowledges the rollback. Since feature
     /// level 7.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<RollbackRecord>,
     /// Steps that were skipped on unreachable hosts, by host. Since feature level 7.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub skipped: BTreeMap<HostName, SkippedHostTasks>,
     /// The steps that are owed since the primary role last moved. Since feature level 8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owed: Option<Arc<OwedSteps>>,
     /// The synchronous standby set, if the group has a `replication` section. Since feature level 7.
-    #[serde(default, skip_serializing_if = "ReplicationState::is_default")]
+    #[serde(default, skip_serializing_if = "baton_model::is_default")]
     pub replication: ReplicationState,
     /// The recent attempts of each repair, by member. Since feature level 7.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub repairs: BTreeMap<RunbookName, BTreeMap<MemberName, RepairHistory>>,
     /// Set once a rehearsal has started. Since feature level 8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsals: Option<RehearsalHistory>,
 }
 
@@ -352,20 +345,16 @@ impl Group {
     }
 }
 
-fn is_zero(index: &u64) -> bool {
-    *index == 0
-}
-
 /// The state retained for a removed group.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RemovedGroup {
     pub epoch: Epoch,
     pub revision: u64,
     pub last_run: u64,
     /// The last primary. Unset if the group was removed before this field existed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<MemberName>,
-    #[serde(default, skip_serializing_if = "AutomaticFailoverState::is_default")]
+    #[serde(default, skip_serializing_if = "baton_model::is_default")]
     pub automatic: AutomaticFailoverState,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub standings: BTreeMap<MemberName, MemberUnavailability>,

@@ -5,8 +5,9 @@
 //! answer at an address, so each call names its intended receiver in a routing header (see [`crate::peer_guard`]).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tonic::transport::Channel;
 
 use crate::raft::RaftNode;
@@ -60,7 +61,7 @@ impl PeerAddressSelector {
     /// Returns the address and gRPC channel to use for the next call to node `id`.
     pub(crate) fn channel_to(&self, id: u64, node: &RaftNode) -> Result<(RaftNode, Channel), String> {
         let candidates = self.connector.candidate_addresses(id, node);
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         let known = nodes.entry(id).or_default();
         // Drop the cached channels to addresses that the peer no longer has.
         known.channels.retain(|(target, _)| candidates.contains(target));
@@ -81,7 +82,7 @@ impl PeerAddressSelector {
     /// Returns the address currently used for node `id`, or its first candidate address if none is in use.
     pub(crate) fn current_address(&self, id: u64, node: &RaftNode) -> RaftNode {
         let candidates = self.connector.candidate_addresses(id, node);
-        let nodes = self.lock();
+        let nodes = self.nodes.lock();
         let known =
             nodes.get(&id).and_then(|known| known.current.as_ref()).filter(|target| candidates.contains(target));
         known.or(candidates.first()).unwrap_or(node).clone()
@@ -90,16 +91,12 @@ impl PeerAddressSelector {
     /// Records that node `id` was not reached at `target`, so that the next call tries another address.
     pub(crate) fn record_failure(&self, id: u64, node: &RaftNode, target: &RaftNode) {
         let candidates = self.connector.candidate_addresses(id, node);
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         let Some(known) = nodes.get_mut(&id) else { return };
         // Switch to the next address only if a concurrent call has not already done so.
         if known.current.as_ref() == Some(target) {
             known.current = next_candidate(&candidates, target);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PeerAddressState>> {
-        self.nodes.lock().expect("the routes lock is not poisoned")
     }
 }
 

@@ -185,7 +185,7 @@ pub fn missing_consent(group: &state::Group, definition: &Group) -> Option<Strin
 /// Returns a warning if automatic failover is enabled but blocked. Returns `None` if the group's status already shows
 /// the cause: for example an unfinished run, a pause by an operator, or a member that must rejoin.
 pub fn warning(state: &ReplicatedState, group: &state::Group, definition: &Group, now: Moment) -> Option<String> {
-    let Some(AutomaticFailoverSetting::Policy(policy)) = &definition.automatic else { return None };
+    let policy = definition.failover_policy()?;
     let detached = |condition: &MemberUnavailability| matches!(condition, MemberUnavailability::Detached { .. });
     let automatic_state = &group.automatic;
     let is_explained = group.active_run().is_some()

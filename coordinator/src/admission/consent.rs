@@ -7,7 +7,7 @@
 use baton_engine::{lease, state};
 use baton_model::{
     action::Capability,
-    group::{AutomaticFailoverSetting, FailoverPolicy, Group},
+    group::Group,
     ids::{HostName, MemberName},
     outcome::Fault,
     plan::{
@@ -40,16 +40,9 @@ pub(super) struct AdvanceConsent {
 
 impl AdvanceConsent {
     pub fn of(group: &Group, is_primary_unreachable: bool) -> Option<Self> {
-        let max_data_loss = policy_of(group)?.max_data_loss?;
+        let max_data_loss = group.failover_policy()?.max_data_loss?;
         let unobserved = group.unobserved_commits(is_primary_unreachable)?;
         Some(Self { max_data_loss, unobserved, is_still_committing: is_primary_unreachable && group.lease.is_none() })
-    }
-}
-
-fn policy_of(group: &Group) -> Option<&FailoverPolicy> {
-    match group.automatic.as_ref()? {
-        AutomaticFailoverSetting::Policy(policy) => Some(policy),
-        AutomaticFailoverSetting::ManualOnly(_) => None,
     }
 }
 

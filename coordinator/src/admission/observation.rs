@@ -243,7 +243,7 @@ fn may_hold_unreplicated_writes(
 ) -> bool {
     // A run with `replica.*` steps may have had a proof although it was forced. Otherwise it has flagged the member.
     let keeps_flags = state.groups.get(&plan.group).is_some_and(|group| group.definition.replication.is_some());
-    let is_covered_by_flag = |run: &Run| keeps_flags && !run.replication.is_default();
+    let is_covered_by_flag = |run: &Run| keeps_flags && run.replication != Default::default();
     let is_lossy = |run: Option<&Run>| run.is_none_or(|run| run.plan.may_lose_writes() && !is_covered_by_flag(run));
     let condition = state.groups.get(&plan.group).and_then(|group| group.standings.get(member));
     let by_history = match condition {

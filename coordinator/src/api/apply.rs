@@ -194,7 +194,7 @@ impl OperatorApi {
 
 #[cfg(test)]
 mod tests {
-    use baton_model::{group::AutomaticFailoverSetting, time::Moment};
+    use baton_model::time::Moment;
 
     use super::*;
     use crate::{
@@ -236,9 +236,7 @@ mod tests {
         assert_eq!(define(&mut state, "ci-123", UNFENCED), Ok(("unchanged", 1)));
         let edited = UNFENCED.replace("10.0.0.2", "10.0.0.3");
         assert_eq!(define(&mut state.clone(), "ci-123", &edited), Ok(("changed", 2)));
-        let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else {
-            panic!("the group has no automatic failover policy")
-        };
+        let Some(policy) = group.failover_policy() else { panic!("the group has no automatic failover policy") };
         let plan = automatic_plan::plan(&state, &shop, &group, policy, None, "", Moment(1)).expect("a plan");
         let digest = plan.digest();
         let start =

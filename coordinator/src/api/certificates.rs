@@ -13,7 +13,6 @@ use std::{
     fs,
     io::ErrorKind,
     path::{Path, PathBuf},
-    sync::Mutex,
     time::{Duration, Instant},
 };
 
@@ -27,6 +26,7 @@ use baton_proto::v1::{
     certificates_server::Certificates,
 };
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -147,7 +147,7 @@ impl CertificatesApi {
     /// Stores the signed announcement of a CA rotation. Does nothing if `succession` is empty, which means that the
     /// caller knows of no rotation.
     fn store_ca_rotation(&self, succession: Bytes) -> Result<(), Status> {
-        let queue = || self.queue.lock().expect("nothing panics while it holds the requests");
+        let queue = || self.queue.lock();
         if succession.is_empty() || queue().ca_rotation == succession {
             return Ok(());
         }
@@ -193,7 +193,7 @@ impl Certificates for CertificatesApi {
         }
         poll.authorities.retain(|authority| authority.len() <= FINGERPRINT_LENGTH);
         poll.authorities.truncate(AUTHORITIES_MAX);
-        let mut queue = self.queue.lock().expect("nothing panics while it holds the requests");
+        let mut queue = self.queue.lock();
         let reply = queue.handle_poll(identity, poll, Instant::now());
         reply.map(Response::new).ok_or_else(|| Status::resource_exhausted("too many pending certificate requests"))
     }
@@ -209,7 +209,7 @@ impl Certificates for CertificatesApi {
             return Err(Status::invalid_argument("the CA rotation message is too large"));
         }
         self.store_ca_rotation(succession)?;
-        let mut queue = self.queue.lock().expect("nothing panics while it holds the requests");
+        let mut queue = self.queue.lock();
         let trust = if survey { queue.trusted_cas() } else { Vec::new() };
         Ok(Response::new(SignReply { waiting: queue.sign(answers), trust }))
     }

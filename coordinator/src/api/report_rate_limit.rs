@@ -1,11 +1,9 @@
 //! Limits how many agent reports are committed concurrently, so that an agent that floods reports only delays itself.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use baton_model::ids::HostName;
+use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of task reports being committed at once, across all agents. Further reports wait in their sessions.
@@ -41,7 +39,7 @@ impl AgentReportConcurrencyLimiter {
     }
 
     fn host_semaphore(&self, host: &HostName) -> Arc<Semaphore> {
-        let mut hosts = self.per_host.lock().expect("nothing panics while it holds the permits");
+        let mut hosts = self.per_host.lock();
         hosts.entry(host.clone()).or_insert_with(|| Arc::new(Semaphore::new(PER_HOST_MAX))).clone()
     }
 }

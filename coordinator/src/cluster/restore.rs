@@ -26,6 +26,7 @@ use baton_model::{
     time::Moment,
 };
 use baton_platform::clock::Clock;
+use baton_platform::missing_files::{if_found, remove_if_found};
 
 use crate::{
     cluster::recovery::RecoveredClusterCounters,
@@ -185,32 +186,20 @@ async fn write_new_log(
     };
     fs::create_dir_all(data).map_err(failed)?;
     // An interrupted attempt may have left this file.
-    ignore_not_found(fs::remove_file(&new)).map_err(failed)?;
+    remove_if_found(&new).map_err(failed)?;
     write_recovery_log(StorageOptions::file(&new), seed, archive)
         .await
         .map_err(|error| log_creation_error(data, &error))?;
     if let Some(backup_path) = backup_path {
-        ignore_not_found(fs::remove_file(backup_path))
-            .and_then(|()| fs::hard_link(&log, backup_path))
-            .map_err(failed)?;
+        remove_if_found(backup_path).and_then(|()| fs::hard_link(&log, backup_path)).map_err(failed)?;
     }
     fs::rename(&new, &log).and_then(|()| File::open(data)?.sync_all()).map_err(failed)
 }
 
-/// Treats a "not found" error from removing a file as success.
-fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
-    match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
-}
-
 /// Removes the files written by a restore.
 fn remove_restored_files(data: &Path) -> io::Result<()> {
-    ignore_not_found(fs::remove_dir_all(data.join("audit")))?;
-    [LOG_FILE, "log.redb.new", "log.redb.new.creating"]
-        .iter()
-        .try_for_each(|file| ignore_not_found(fs::remove_file(data.join(file))))
+    if_found(fs::remove_dir_all(data.join("audit")))?;
+    [LOG_FILE, "log.redb.new", "log.redb.new.creating"].iter().try_for_each(|file| remove_if_found(&data.join(file)))
 }
 
 /// Whether the directory is empty, ignoring `lost+found`.

@@ -25,6 +25,7 @@ use baton_model::{
 };
 use baton_platform::supervisor::spawn_child;
 use baton_proto::v1::{self, to_agent};
+use baton_wire::agent::{LeaderAnnouncement, leader_announcement};
 use futures::future::join_all;
 use tokio::{
     sync::{Notify, Semaphore, mpsc, watch},
@@ -404,24 +405,23 @@ impl AgentTaskDispatcher {
                 let mut floors = Vec::new();
                 for (name, _) in groups {
                     let number = replica.state.run_number_floor_on(name, &host);
-                    floors.push(v1::RunFloor { group: name.to_string(), number });
+                    floors.push((name.clone(), number));
                     if let Some(run) = replica.state.open_run(name) {
-                        let mark = |index| v1::RunMark { run: run.id.to_string(), index };
+                        let mark = |index| (run.id.clone(), index);
                         high_water_marks.extend(due::fence_on_host(run, &host).map(mark));
                     }
                 }
                 (high_water_marks, floors)
             });
             let request = self.sessions.next_request();
-            let LeaderTerm { generation, term } = state.term;
-            let message = v1::Reign {
+            let announcement = LeaderAnnouncement {
                 request,
-                generation,
-                term,
+                term: state.term,
                 marks: high_water_marks,
                 floors,
                 cluster_id: cluster_id.clone(),
             };
+            let message = leader_announcement(&announcement);
             if self.sessions.send(&host, session, to_agent::Message::Reign(message)) {
                 state.announced.insert(host, LeaderTermAnnouncement { session, request, acknowledged: false });
             }

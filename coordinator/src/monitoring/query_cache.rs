@@ -1,16 +1,13 @@
 //! Caches the queries that each group sends to its hosts. They are built once per group revision, because parsing the
 //! group on every tick would cost more than the queries themselves.
 
-use std::{
-    collections::BTreeMap,
-    ops::Bound,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use baton_engine::state;
 use baton_log::RaftLog;
 use baton_model::{group::Group, ids::GroupName};
 use baton_planner::{GroupPlanningState, sample::HostStatusQuery};
+use parking_lot::Mutex;
 
 use crate::{
     blocking,
@@ -34,14 +31,10 @@ impl HostQueryCache {
         Self { log, build, cache: Arc::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, QueriesByGroup> {
-        self.cache.lock().expect("the query cache lock is not poisoned")
-    }
-
     /// Clears the cache for a new leader term. A group may have been removed and redefined in the meantime, with the
     /// same revision but a different file.
     pub fn clear(&self) {
-        self.lock().clear();
+        self.cache.lock().clear();
     }
 
     /// Returns the host queries of all groups, or of just the group `only`. A status request calls this once per group,
@@ -50,7 +43,7 @@ impl HostQueryCache {
         let range =
             only.map_or((Bound::Unbounded, Bound::Unbounded), |only| (Bound::Included(only), Bound::Included(only)));
         let changed: Vec<(GroupName, state::Group)> = {
-            let mut cache = self.lock();
+            let mut cache = self.cache.lock();
             self.log.with(|replica| {
                 let groups = &replica.state.groups;
                 let Some(only) = only else { return outdated_groups(&mut cache, groups, |(revision, _)| *revision) };
@@ -70,7 +63,7 @@ impl HostQueryCache {
         } else {
             blocking::run_now(|| changed.into_iter().map(build).collect())
         };
-        let mut cache = self.lock();
+        let mut cache = self.cache.lock();
         cache.extend(built);
         let range = cache.range::<GroupName, _>(range);
         range.map(|(name, (_, queries))| (name.clone(), queries.clone())).collect()

@@ -147,7 +147,7 @@ pub fn check_groups_per_host(new: &[(Group, GroupDefinition)], state: &Replicate
 
 /// Whether the automatic failover policy sets `two_primaries`.
 pub fn accepts_two_primaries(group: &Group) -> bool {
-    matches!(&group.automatic, Some(AutomaticFailoverSetting::Policy(policy)) if policy.two_primaries.is_some())
+    group.failover_policy().is_some_and(|policy| policy.two_primaries.is_some())
 }
 
 /// Converts the group's automatic failover policy into the rule that the engine stores. Returns `None` unless the

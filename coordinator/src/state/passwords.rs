@@ -1,12 +1,10 @@
 //! Collects the passwords in the stored files and plans, so that they can be masked in whatever leaves the coordinator.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use baton_log::RaftLog;
 use baton_model::{digest::Digest, ids::GroupName, passwords::LiteralPasswords};
+use parking_lot::Mutex;
 
 use super::{definitions, replica::StateReplica};
 
@@ -26,7 +24,7 @@ impl StoredPasswords {
         });
         let mut all = LiteralPasswords::default();
         files.iter().for_each(|definition| all.extend(&definitions::passwords(definition)));
-        let mut known = self.0.lock().expect("the cache lock is not poisoned");
+        let mut known = self.0.lock();
         known.retain(|digest, _| plans.contains_key(digest));
         for (digest, plan) in plans.into_iter().filter(|(_, plan)| is_wanted(&plan.group)) {
             all.extend(known.entry(digest).or_insert_with(|| LiteralPasswords::in_plan(&plan)));

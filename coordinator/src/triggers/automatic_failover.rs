@@ -23,7 +23,7 @@ use baton_engine::{
 use baton_log::RaftLog;
 use baton_model::{
     data_loss::{DataLossAcceptance, DataLossEstimate},
-    group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
+    group::{FailoverPolicy, FailoverPolicyMode, Group},
     ids::{ComponentName, GroupName, HostName, MemberName, RunId},
     outcome::Fault,
     plan::ExecutionPlan,
@@ -534,7 +534,7 @@ fn is_failover_suspended(group: &state::Group) -> bool {
 /// The group's active automatic failover policy, if any.
 fn monitored_policy(group: &state::Group) -> Option<MonitoredFailoverPolicy> {
     let definition = definitions::group_of(group).ok()?;
-    let Some(AutomaticFailoverSetting::Policy(policy)) = definition.automatic.clone() else { return None };
+    let policy = definition.failover_policy()?.clone();
     if policy.mode == FailoverPolicyMode::Off {
         return None;
     }

@@ -198,7 +198,7 @@ pub fn lease(name: &GroupName, group: &state::Group, sessions: &AgentSessionRegi
 pub fn automatic(state: &ReplicatedState, group: &state::Group, definition: &Group) -> Option<AutoFailoverView> {
     let stored = &group.automatic;
     let (mode, description, watches) = match &definition.automatic {
-        None if stored.is_default() => return None,
+        None if baton_model::is_default(stored) => return None,
         None => (AutoFailoverMode::Off, String::new(), Vec::new()),
         Some(AutomaticFailoverSetting::ManualOnly(reason)) => {
             (AutoFailoverMode::ManualOnly, reason.clone(), Vec::new())

@@ -11,6 +11,7 @@ use serde_with::skip_serializing_none;
 use crate::ids::{GroupName, HostName, OperatorName, RunbookName};
 
 /// An access file: permissions per operator.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AccessRules {
     /// The permissions of each user or program, keyed by the name in its certificate.
@@ -18,7 +19,6 @@ pub struct AccessRules {
     pub operators: BTreeMap<OperatorName, OperatorPermissions>,
     /// The highest role allowed for operators that this file does not list. By default, they have the role in their
     /// certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub others: Option<OperatorRole>,
 }
 

@@ -57,7 +57,7 @@ pub struct RoleAssignment {
     pub part: HostRole,
     /// True if the host is giving up the primary role because of a forced failover. In that case, the agent kills any
     /// component that is still running after the lease's `stop_within` timeout. Older agents ignore this field.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub forced: bool,
     /// Set if the group sets `automatic.unreachable_after`. Older agents ignore this field.
     pub fast_detection: Option<FastFailureDetection>,
@@ -66,7 +66,7 @@ pub struct RoleAssignment {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failsafe_standbys: BTreeSet<HostName>,
     /// Older agents ignore this field.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub supervision: SupervisionSettings,
     /// The group's lease settings, if any. Standbys receive them too: if the group uses a lease, a standby's agent must
     /// also reject coordinator commands that are too old.
@@ -92,7 +92,7 @@ pub struct FastFailureDetection {
     pub unreachable_after: TimeSpan,
     /// Whether the primary role can move before the lease expires. The HTTP endpoints then cannot rely on the lease
     /// alone.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub needs_leader_contact: bool,
 }
 
@@ -126,6 +126,7 @@ impl HostRole {
 }
 
 /// A component that the agent monitors on this host.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AssignedComponent {
     pub component: ComponentName,
@@ -137,7 +138,6 @@ pub struct AssignedComponent {
     pub checks: u32,
     pub exclusive: bool,
     /// The action that stops the component, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopAction>,
 }
 
@@ -213,10 +213,10 @@ pub struct ComponentProbeResult {
     pub what: String,
     /// Whether the probe has found a difference that its action would remove, as opposed to a server that is down or a
     /// value that belongs to another owner. Older agents do not send this.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub repairable: bool,
     /// Older agents do not send this.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub evidence: ProbeEvidence,
 }
 
@@ -282,7 +282,7 @@ pub struct LeaseReport {
     /// True if the agent has not yet checked whether it can stop its primary-only services. This happens just after the
     /// agent starts, or after such a service is added. If the host becomes unreachable before the check is done, the
     /// leader uses the result of the previous check. Older agents do not send this.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub untried: bool,
     /// Software on this host that is older than the agent supports. Not sent by older agents.
     pub outdated: Option<String>,
@@ -291,20 +291,12 @@ pub struct LeaseReport {
     /// `None` from older agents, and while it is unclear whether the endpoint is polled for this group.
     pub http_endpoint: Option<HttpEndpointState>,
     /// The agent is exiting, and asks to leave the components running.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub wants_suspension: bool,
     /// The agent has stored a suspension, and does not enforce the lease.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_suspended: bool,
     pub emergency: Option<EmergencyControl>,
-}
-
-fn is_false(value: &bool) -> bool {
-    !value
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -82,12 +82,12 @@ pub struct DataLossAcceptance {
 }
 
 /// The replication status samples that are stored for one host.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HostSamples {
     pub latest: TimestampedHostSample,
     /// The last sample in which this host was primary. Set only if the host is no longer primary. It is kept because a
     /// primary that has lost quorum still responds, but its newer samples lack the log position.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_primary: Option<TimestampedHostSample>,
 }
 

@@ -130,12 +130,12 @@ pub struct Group {
 }
 
 /// A set of hosts that can hold the group's primary role.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Member")]
 pub struct GroupMember {
     /// The member's site. Default: the site of its hosts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteName>,
     /// The member's hosts by host role: `database: db1` or `database: [db1, db2]`.
     pub hosts: BTreeMap<HostRole, HostNameList>,
@@ -145,12 +145,12 @@ pub struct GroupMember {
 }
 
 /// A machine that runs an agent.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Host")]
 pub struct HostDefinition {
     /// The host's site.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteName>,
     /// The IP address or host name at which other hosts reach it.
     pub address: String,
@@ -197,6 +197,14 @@ impl fmt::Display for HostNameList {
 }
 
 impl Group {
+    /// The policy for automatic failover, unless the group has none or allows only manual moves.
+    pub fn failover_policy(&self) -> Option<&FailoverPolicy> {
+        match self.automatic.as_ref()? {
+            AutomaticFailoverSetting::Policy(policy) => Some(policy),
+            AutomaticFailoverSetting::ManualOnly(_) => None,
+        }
+    }
+
     /// Returns the component whose health is used to measure downtime. This is `objective.served_by`, if set. Otherwise
     /// it is chosen from the components that do not run on shared hosts. Components without `alert_when` come first,
     /// then primary-only (`exclusive`) ones, then name order decides. A virtual IP comes after the others, because it

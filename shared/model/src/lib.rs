@@ -44,3 +44,8 @@ pub mod notifications;
 fn default_true() -> bool {
     true
 }
+
+/// For `#[serde(skip_serializing_if = …)]`.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -275,7 +275,7 @@ fn check_unattended_runbook(
     diagnostics: &mut Vec<ConfigDiagnostic>,
 ) {
     let mut faults = DiagnosticSink::new(path);
-    if let Some(crate::group::AutomaticFailoverSetting::Policy(policy)) = &group.automatic
+    if let Some(policy) = group.failover_policy()
         && policy.runbook.as_str() == name
     {
         check_inputs_and_transfer("automatic failover runs", name, runbook, at, &mut faults);

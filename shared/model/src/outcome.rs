@@ -61,14 +61,10 @@ pub const DATA_BYTES_MAX: usize = 16 * 1024;
 pub struct TaskOutput {
     pub head: String,
     /// Number of bytes omitted between head and tail.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub omitted_bytes: u64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tail: String,
-}
-
-fn is_zero(value: &u64) -> bool {
-    *value == 0
 }
 
 impl TaskOutput {

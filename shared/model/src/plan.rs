@@ -237,21 +237,21 @@ impl PlanStep {
 }
 
 /// A step's declaration that it destroys data.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DataOverwriteDeclaration {
     /// The location where earlier steps saved a copy of the data that this step destroys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_to: Option<String>,
 }
 
 /// Blocks the run from starting unless the precheck passes on every host.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BlockingPrecheck {
     /// How to make the precheck pass.
     pub remedy: String,
     /// The name that an operator passes to `--override` to bypass this check for one run. Without a name, the check
     /// cannot be overridden.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<String>,
 }
 

@@ -67,6 +67,12 @@ impl YamlScalar {
     }
 }
 
+impl YamlEntry {
+    pub fn with_node(&self, node: YamlNode) -> Self {
+        Self { key: self.key.clone(), at: self.at, node }
+    }
+}
+
 impl YamlNode {
     pub fn scalar(&self) -> Option<&YamlScalar> {
         match &self.content {

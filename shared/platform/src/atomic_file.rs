@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::missing_files::if_found;
 use crate::private_files;
 
 #[cfg_attr(unix, path = "atomic_file/unix.rs")]
@@ -62,11 +63,7 @@ pub fn write(path: &Path, bytes: &[u8], options: &AtomicWriteOptions) -> Result<
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    let old = match target.metadata() {
-        Ok(metadata) => Some(metadata),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(fail("stat", &target)(error)),
-    };
+    let old = if_found(target.metadata()).map_err(fail("stat", &target))?;
 
     let (mut file, temp) = create_temp_file(&target).map_err(fail("create a temporary file for", &target))?;
     let temp = TempFile(Some(temp));

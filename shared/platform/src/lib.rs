@@ -8,6 +8,7 @@ pub mod address;
 pub mod dial;
 pub mod http_client;
 pub mod listen;
+pub mod missing_files;
 
 pub mod ca;
 pub mod identity;

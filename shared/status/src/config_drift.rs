@@ -6,6 +6,8 @@ use baton_encoding::join_truncated;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::view::format_unquoted;
+
 /// The name-value pairs collected from one host.
 pub type HostSettingsMap = BTreeMap<String, String>;
 
@@ -15,7 +17,7 @@ const NAME: &str = "name";
 /// Extracts the name-value pairs from an action's result, or explains why it cannot be compared.
 pub fn parse_settings(result: &Value) -> Result<HostSettingsMap, String> {
     if let Some(files) = result["files"].as_object() {
-        return Ok(files.iter().map(|(path, digest)| (path.clone(), value_to_string(digest))).collect());
+        return Ok(files.iter().map(|(path, digest)| (path.clone(), format_unquoted(digest))).collect());
     }
     let rows = result["rows"].as_array().ok_or("the result contains neither rows nor files")?;
     if let Some(more) = result["left_out"].as_u64().filter(|more| *more > 0) {
@@ -26,21 +28,17 @@ pub fn parse_settings(result: &Value) -> Result<HostSettingsMap, String> {
         let (_, name) = row.iter().find(|(column, _)| column.eq_ignore_ascii_case(NAME))?;
         let others: Vec<_> = row.iter().filter(|(column, _)| !column.eq_ignore_ascii_case(NAME)).collect();
         let text = match others.as_slice() {
-            [(_, only)] => value_to_string(only),
+            [(_, only)] => format_unquoted(only),
             several => several
                 .iter()
-                .map(|(column, value)| format!("{column} {}", value_to_string(value)))
+                .map(|(column, value)| format!("{column} {}", format_unquoted(value)))
                 .collect::<Vec<_>>()
                 .join(", "),
         };
-        Some((value_to_string(name), text))
+        Some((format_unquoted(name), text))
     };
     let settings: Option<HostSettingsMap> = rows.iter().map(named).collect();
     settings.ok_or_else(|| format!("the result has no column {NAME:?}: use SELECT … AS {NAME}"))
-}
-
-fn value_to_string(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// How a host differs from the reference host.

@@ -298,6 +298,7 @@ pub struct StepWaitConditionView {
 }
 
 /// A host of the old primary that may still be serving clients.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostAwaitingFencingView {
     pub host: HostName,
@@ -306,7 +307,6 @@ pub struct HostAwaitingFencingView {
     /// The time by which the host's primary lease is certain to have expired. `None` if it has already expired. Also
     /// `None` if the transfer cannot rely on lease expiry, and needs the agent to confirm that its components have
     /// stopped.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Moment>,
 }
 
@@ -363,20 +363,20 @@ pub enum TaskDisplayState {
     Skipped,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskProgressView {
     pub note: String,
     /// Progress from 0 to 100, if known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
     pub at: Moment,
 }
 
 /// The output of `baton status`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SystemStatusView {
     /// Set if this is the last known state of a coordinator without a quorum.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale: Option<StaleStateView>,
     pub cluster: ClusterView,
     pub groups: Vec<GroupView>,
@@ -499,6 +499,7 @@ pub struct JoiningCoordinatorView {
 }
 
 /// The output of `baton cluster add`, `replace` and `remove`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipChangeView {
     /// For a dry run: descriptions of the steps that would be taken.
@@ -507,7 +508,6 @@ pub struct MembershipChangeView {
     /// The membership change is complete.
     pub done: bool,
     /// Why the next step of the membership change is blocked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<String>,
     pub cluster: ClusterView,
 }

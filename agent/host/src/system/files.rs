@@ -7,19 +7,8 @@ use std::{
 };
 
 use baton_platform::atomic_file::fsync_path;
+pub use baton_platform::missing_files::{if_found, remove_if_found};
 use serde::{Serialize, de::DeserializeOwned};
-
-/// Converts "not found" to `None`.
-pub fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-pub fn remove_if_found(file: &Path) -> io::Result<()> {
-    if_found(fs::remove_file(file)).map(drop)
-}
 
 /// Returns `None` if the file does not exist.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {

@@ -13,6 +13,7 @@ use baton_model::{
     outcome::Fault,
 };
 use futures::future::join_all;
+use postgres_protocol::escape::escape_identifier;
 
 const ADMIN_DATABASE: &str = "pgbouncer";
 /// Names and hosts contain no control characters.
@@ -163,12 +164,14 @@ impl AdminConsole<'_> {
 
     /// Closes the database's server connections once they are released.
     pub async fn reconnect(self, database: &str) -> Result<(), Fault> {
-        self.stdout_of("RECONNECT", &self.psql(&[&format!("RECONNECT {}", quote(database))]).await?).map(drop)
+        self.stdout_of("RECONNECT", &self.psql(&[&format!("RECONNECT {}", escape_identifier(database))]).await?)
+            .map(drop)
     }
 
     /// Closes all client and server connections of the database. It stays paused if it was.
     pub async fn kill(self, database: &LoadedDatabase) -> Result<(), Fault> {
-        let [kill, resume] = ["KILL", "RESUME"].map(|command| format!("{command} {}", quote(&database.name)));
+        let [kill, resume] =
+            ["KILL", "RESUME"].map(|command| format!("{command} {}", escape_identifier(&database.name)));
         let commands: &[&str] = if database.is_paused { &[&kill] } else { &[&kill, &resume] };
         self.stdout_of("KILL", &self.psql(commands).await?).map(drop)
     }
@@ -187,12 +190,12 @@ impl AdminConsole<'_> {
 
     /// Returns when the database's open transactions have ended. It stays paused if the future is dropped.
     pub async fn pause(self, database: &str) -> Result<(), Fault> {
-        self.stdout_of("PAUSE", &self.psql(&[&format!("PAUSE {}", quote(database))]).await?).map(drop)
+        self.stdout_of("PAUSE", &self.psql(&[&format!("PAUSE {}", escape_identifier(database))]).await?).map(drop)
     }
 
     /// Resumes these databases, and all of PgBouncer if `is_paused`.
     pub async fn resume(self, is_paused: bool, databases: &[String]) -> Result<(), Fault> {
-        let each = databases.iter().map(|database| format!("RESUME {}", quote(database)));
+        let each = databases.iter().map(|database| format!("RESUME {}", escape_identifier(database)));
         let commands: Vec<String> = is_paused.then(|| "RESUME".to_owned()).into_iter().chain(each).collect();
         if commands.is_empty() {
             return Ok(());
@@ -257,10 +260,6 @@ fn is_stopped(output: &ProgramOutput) -> bool {
 
 fn has_error(output: &ProgramOutput, text: &str) -> bool {
     String::from_utf8_lossy(&output.stderr).contains(text)
-}
-
-fn quote(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// Reads a header, the rows, and the footer with the row count.

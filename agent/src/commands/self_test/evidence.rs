@@ -55,10 +55,10 @@ pub struct SelfTestCheckOutcome {
 }
 
 /// A problem with the installation that would keep Baton from working.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SelfTestWarning {
     pub question: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub of: Option<String>,
     pub says: String,
 }

@@ -8,8 +8,8 @@ use baton_proto::v1::ClusterRequest;
 use baton_status::view::MembershipChangeView;
 use clap::Args;
 
-use super::{CliSession, members};
-use crate::{exit::CliExitStatus, failure::CliError, output::cluster, terminal, values::parse_reason};
+use super::{CliSession, members, recover::ClusterRecoverArgs};
+use crate::{exit::CliExitStatus, failure::CliError, output::cluster, terminal};
 
 #[derive(Debug, Args)]
 pub struct ForceQuorumArgs {
@@ -19,16 +19,8 @@ pub struct ForceQuorumArgs {
     /// The coordinators that have permanently lost their disks; the list must include every unreachable coordinator
     #[arg(long, required = true, value_delimiter = ',', value_name = "COORDINATORS")]
     gone: Vec<String>,
-    /// The reason, for the audit trail
-    #[arg(short, long, value_parser = parse_reason)]
-    reason: String,
-    /// Proceed even if up to this many agents are disconnected or too old to report their connections. First check by
-    /// hand that they reach no other coordinator
-    #[arg(long = "unreachable-agents", value_name = "HOSTS")]
-    unheard: Option<u32>,
-    /// The cluster's name, instead of typing it to confirm
-    #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
+    #[command(flatten)]
+    recovery: ClusterRecoverArgs,
 }
 
 impl ForceQuorumArgs {
@@ -39,13 +31,13 @@ impl ForceQuorumArgs {
             to: self.name.clone(),
             // Tolerate spaces and empty items in the list.
             names: self.gone.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect(),
-            reason: self.reason.clone(),
-            unheard: self.unheard.unwrap_or(0),
+            reason: self.recovery.reason.clone(),
+            unheard: self.recovery.unheard.unwrap_or(0),
             ..ClusterRequest::default()
         };
         let preview: MembershipChangeView = client.cluster(ClusterRequest { dry_run: true, ..request.clone() }).await?;
         preview.plan.iter().try_for_each(|sentence| session.print_message(sentence))?;
-        let typed = confirm_with_name(self.cluster.as_deref())?;
+        let typed = confirm_with_name(self.recovery.cluster.as_deref())?;
         let _: MembershipChangeView = client.cluster(ClusterRequest { typed, ..request }).await?;
         // The coordinator restarts and then becomes the leader.
         let view = members(&mut client).await.map_err(|failure| self.explain_slow_restart(failure))?;

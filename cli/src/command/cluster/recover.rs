@@ -14,14 +14,14 @@ use crate::{exit::CliExitStatus, failure::CliError, output::cluster, values::par
 pub struct ClusterRecoverArgs {
     /// The reason, for the audit trail
     #[arg(short, long, value_parser = parse_reason)]
-    reason: String,
+    pub(super) reason: String,
     /// Proceed even if up to this many agents are disconnected or too old to report their connections. First check by
     /// hand that they reach no other coordinator
     #[arg(long = "unreachable-agents", value_name = "HOSTS")]
-    unheard: Option<u32>,
+    pub(super) unheard: Option<u32>,
     /// The cluster's name, instead of typing it to confirm
     #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
+    pub(super) cluster: Option<String>,
 }
 
 impl ClusterRecoverArgs {

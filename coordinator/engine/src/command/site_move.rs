@@ -14,6 +14,7 @@ use serde_with::skip_serializing_none;
 
 use crate::state::DrillRun;
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SiteMoveStart {
     pub from: SiteName,
@@ -25,7 +26,6 @@ pub struct SiteMoveStart {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_behind: BTreeMap<GroupName, String>,
     /// The number of the scheduled runs that this move starts. Since feature level 8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled: Option<u64>,
 }
 

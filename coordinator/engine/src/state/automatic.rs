@@ -39,9 +39,6 @@ pub struct AutomaticFailoverState {
 }
 
 impl AutomaticFailoverState {
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
     /// Returns the remaining cooldown between automatic runs. `None` if the next run may start.
     pub fn remaining_cooldown(&self, cooldown: TimeSpan, now: Moment) -> Option<TimeSpan> {
         let since = now.since(self.fired?);

@@ -28,12 +28,6 @@ pub struct LeaseSuspensionState {
     pub is_requested: bool,
 }
 
-impl LeaseSuspensionState {
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 impl Group {
     fn fencing_mode(&self) -> Option<FencingMode> {
         self.definition.replication.as_ref().map(|rule| rule.fencing)

@@ -18,6 +18,7 @@ use serde_with::skip_serializing_none;
 use crate::level::{FeatureLevel, GatedClusterFeature};
 
 /// The settings of a group's `replication` section that the engine needs.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicationRule {
     /// The database host of each member.
@@ -33,7 +34,6 @@ pub struct ReplicationRule {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failsafe_mode: bool,
     /// How long the agent on one of `hosts` may be silent before the host counts as unreachable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable_after: Option<TimeSpan>,
 }
 
@@ -192,10 +192,6 @@ impl ReplicationState {
             _ => SynchronousSet::default(),
         }
     }
-
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 impl super::Group {
@@ -207,6 +203,7 @@ impl super::Group {
 }
 
 /// Every acknowledged commit is at or below `baseline`, or is on at least `required_acks` of the `standbys`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SynchronousSet {
     /// With 0, only the primary is known to have every commit.
@@ -214,7 +211,6 @@ pub struct SynchronousSet {
     /// Each standby with the incarnation in which it joined the set, if that is known. In another incarnation it may
     /// have lost commits that it confirmed.
     pub standbys: BTreeMap<HostName, Option<String>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<ReplicationPosition>,
     /// Whether a change has started and has not been reported. The set then holds for the old and the new setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -270,20 +266,14 @@ pub struct PromotionProof {
 }
 
 /// What a run has learned about the database servers.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RunReplicationState {
     /// The latest report of each server.
     pub replicas: BTreeMap<HostName, ReplicaState>,
     /// The set that takes effect when the primary reports its setting.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_set: Option<SynchronousSet>,
     /// The standbys that fenced the old primary, if the role moved without waiting for its lease.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub fenced_by: BTreeSet<HostName>,
-}
-
-impl RunReplicationState {
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }

@@ -19,12 +19,14 @@ use baton_model::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use super::{AutomaticFailoverLockout, DrillRun, MemberUnavailability};
 
 /// Maximum number of history events kept per run.
 pub const HISTORY_MAX: usize = 400;
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Run {
     pub id: RunId,
@@ -34,6 +36,7 @@ pub struct Run {
     pub digest: Digest,
     pub phase: RunPhase,
     pub started: ChangeAuthor,
+    #[serialize_always]
     pub ended: Option<Moment>,
     /// Index of the current stage. Unless `postponed` is set, earlier stages have finished and later ones have not
     /// started.
@@ -57,47 +60,38 @@ pub struct Run {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub settled: bool,
     /// The client outage during the role transfer, as far as it was measured. Since feature level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// Set if the run is part of a drill. Since feature level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<DrillRun>,
     /// Describes the failure that triggered an automatic failover. Unset for other runs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// The data loss accepted at the start, for this run only. `started` records who accepted it and when.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted_loss: Option<DataLossAcceptance>,
     /// The failure that triggered an automatic rollback. Since feature level 7.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_cause: Option<String>,
     /// Set if a coordinator started the run as a repair. Since feature level 7.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair: Option<super::RepairTarget>,
     /// The results of the run's `replica.*` steps. Since feature level 7.
-    #[serde(default, skip_serializing_if = "super::RunReplicationState::is_default")]
+    #[serde(default, skip_serializing_if = "baton_model::is_default")]
     pub replication: super::RunReplicationState,
     /// The site move that started the run. Since feature level 7.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site_move: Option<SiteMoveId>,
     /// The gates that have not opened yet. Since feature level 7.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gates: Vec<super::Gate>,
     /// Set once a step of an independent sequence has failed. Since feature level 8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postponed: Option<PostponedSequences>,
     /// Set if this finished run's result depends on its owed steps: it has left them to a repair, or an operator has
     /// retried them. Since feature level 9.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<StepHandover>,
     /// The finished run whose retry has started this one. Since feature level 9.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_of: Option<RunId>,
     /// The steps at which an operator has aborted the run. Since feature level 9.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aborted_at: Vec<StepId>,
     /// The undo steps that remain; the last in the list runs next. Set during an abort, once all hosts have confirmed
     /// that their tasks have stopped.
+    #[serialize_always]
     pub undo: Option<Vec<StepId>>,
     /// The run's fencing token: the Raft log index of the last entry that issued or cancelled any of its tasks.
     pub mark: u64,
@@ -252,7 +246,7 @@ pub struct TaskState {
     pub attempt: u32,
     /// Number of attempts made before an operator last retried the task. These attempts do not count toward the step's
     /// `retry` limit. Since feature level 4.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "baton_model::is_default")]
     pub spent: u32,
     pub status: TaskStatus,
     /// Whether this attempt may have been sent. Only tracked for steps with `unreachable: skip`.
@@ -364,10 +358,6 @@ impl TaskState {
         );
         self.status = next;
     }
-}
-
-fn is_zero(attempts: &u32) -> bool {
-    *attempts == 0
 }
 
 /// One event in the history of a run or group.

@@ -58,10 +58,10 @@ impl ScheduledRun {
 }
 
 /// Marks a run as part of a failover drill.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrillRun {
     /// The failback run. Unset if this run is the failback.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub back: Option<DrillFailback>,
 }
 

@@ -118,7 +118,7 @@ fn record_sample(fixture: &mut EngineFixture, host: &str, replica: Value) {
 fn group_without_failsafe_mode_has_no_failsafe_state() {
     let mut fixture = EngineFixture::new();
     define(&mut fixture, failsafe_definition(false));
-    assert!(state(&fixture).replication.is_default());
+    assert_eq!(state(&fixture).replication, Default::default());
     assert_eq!(state(&fixture).failsafe_fence(&name("h1"), None), FailsafeFence::NotNeeded);
 }
 
@@ -156,7 +156,7 @@ fn disabled_failsafe_mode_applies_until_agent_confirms() {
         define(&mut fixture, definition);
         assert_eq!(required(&fixture).as_deref(), Some("h2 h3"));
         confirm_latest(&mut fixture);
-        assert!(state(&fixture).replication.is_default());
+        assert_eq!(state(&fixture).replication, Default::default());
     }
 }
 

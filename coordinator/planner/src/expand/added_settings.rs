@@ -154,7 +154,7 @@ pub fn rename_reads(node: &YamlNode, setting: &YamlEntry) -> YamlNode {
     match &node.content {
         YamlContent::List(items) => tree::list(node.at, items.iter().map(|item| rename_reads(item, setting)).collect()),
         YamlContent::Map(entries) => {
-            let entries = entries.iter().map(|entry| tree::with_value(entry, rename_reads(&entry.node, setting)));
+            let entries = entries.iter().map(|entry| entry.with_node(rename_reads(&entry.node, setting)));
             tree::map(node.at, entries.collect())
         }
         YamlContent::Scalar(_) => match node.text().filter(|text| text.contains(&setting.key)) {

@@ -131,7 +131,7 @@ pub fn expand(
         let group_name = site.get("group").and_then(YamlNode::scalar).map_or("", |name| &name.raw);
         let file = format!("{}.runbooks/{}.yaml", file_name(group_name), file_name(&listed.key));
         runbooks.push((resolve_runbook_path(&path, &file), runbook::expand(&root, &owner.scope, &hooks)?));
-        paths.push(tree::with_value(listed, tree::string(listed.node.at, file)));
+        paths.push(listed.with_node(tree::string(listed.node.at, file)));
     }
     if let Some(at) = group.get("runbooks").map(|listed| listed.at) {
         tree::set(&mut group, "runbooks", tree::map(at, paths));

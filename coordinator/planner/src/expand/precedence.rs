@@ -2,6 +2,8 @@
 //!
 //! Parentheses are added only where needed, because an expression may nest only six levels deep.
 
+use super::variables::is_word;
+
 /// How tightly an operator binds, weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum OperatorPrecedence {
@@ -16,11 +18,7 @@ enum OperatorPrecedence {
 }
 
 pub fn is_identifier(text: &str) -> bool {
-    text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && text.chars().all(is_word_character)
-}
-
-fn is_word_character(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_'
+    text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && text.chars().all(is_word)
 }
 
 /// Returns the tokens with their byte offsets. Whitespace is dropped, and a string literal is one token.
@@ -28,7 +26,7 @@ pub fn tokens(source: &str) -> Vec<(usize, &str)> {
     let (mut found, mut start) = (Vec::new(), 0);
     while let Some(first) = source[start..].chars().next() {
         let rest = &source[start..];
-        let word = rest.find(|c| !is_word_character(c)).unwrap_or(rest.len());
+        let word = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
         let prefix = rest[..word].to_ascii_lowercase();
         let length = if matches!(prefix.as_str(), "" | "r" | "b" | "br") && rest[word..].starts_with(['\'', '"']) {
             word + string_length(&rest[word..], prefix.contains('r'))

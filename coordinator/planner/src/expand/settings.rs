@@ -332,10 +332,7 @@ impl SettingResolver {
         }
         if let Some(item) = declaration.get("map_of") {
             let entries = value.entries().iter().map(|entry| {
-                tree::with_value(
-                    entry,
-                    self.resolve_value(Some(&entry.node), item, &format!("{path}.{}", entry.key), entry.at),
-                )
+                entry.with_node(self.resolve_value(Some(&entry.node), item, &format!("{path}.{}", entry.key), entry.at))
             });
             return tree::map(value.at, entries.collect());
         }

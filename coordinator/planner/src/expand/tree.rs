@@ -23,10 +23,6 @@ pub fn entry(key: &str, node: YamlNode) -> YamlEntry {
     YamlEntry { key: key.to_owned(), at: node.at, node }
 }
 
-pub fn with_value(entry: &YamlEntry, node: YamlNode) -> YamlEntry {
-    YamlEntry { key: entry.key.clone(), at: entry.at, node }
-}
-
 pub fn from_json(at: SourcePosition, value: &Value) -> YamlNode {
     let scalar =
         |raw, plain| YamlNode { at, content: YamlContent::Scalar(YamlScalar { raw, plain, value: value.clone() }) };
@@ -69,7 +65,7 @@ pub fn map_values(
     if !is_map(node) {
         return Ok(node.clone());
     }
-    let entries = node.entries().iter().map(|entry| Ok(with_value(entry, convert(entry)?)));
+    let entries = node.entries().iter().map(|entry| Ok(entry.with_node(convert(entry)?)));
     Ok(map(node.at, entries.collect::<ExpandResult<_>>()?))
 }
 

@@ -55,7 +55,7 @@ fn observe_only_failover_mode_reports_that_runbook_would_be_blocked() {
     let file = UNFENCED.replace("mode: on", "mode: observe");
     let expected = |failover: &str| {
         let (definition, group) = stored(&file, failover);
-        let Some(AutomaticFailoverSetting::Policy(policy)) = &definition.automatic else { panic!("a policy") };
+        let Some(policy) = definition.failover_policy() else { panic!("a policy") };
         let blocker = find_blocker(&Default::default(), &group, &definition, policy, |_| None, Moment(1));
         describe_observed(policy, "db has failed", blocker.as_deref())
     };

@@ -178,7 +178,7 @@ impl Situation {
         let context = format!("{} of {} in {self:?}", plan.runbook, plan.group);
         let uses = |step: &PlanStep, names: &[&str]| step.tasks().iter().any(|task| names.contains(&&*task.action));
         let is_forced = plan.kind == RunbookKind::Forced && plan.transfer_stage().is_some();
-        let policy = policy_of(definition).filter(|_| self.trigger == RunTrigger::Automatic);
+        let policy = definition.failover_policy().filter(|_| self.trigger == RunTrigger::Automatic);
 
         let is_fenced = definition.lease.is_some()
             || definition.replication.is_some()

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
 };
 
 use baton_engine::command::GroupDefinition;
@@ -21,6 +21,7 @@ use baton_model::{
 };
 use baton_planner::expand::read_stamp;
 use baton_status::view::ExpansionStamp;
+use parking_lot::Mutex;
 
 use super::no_longer_valid;
 
@@ -46,7 +47,7 @@ pub(super) fn of(definition: &Arc<GroupDefinition>) -> Arc<ParsedDefinition> {
 
 impl ParsedDefinitionCache {
     fn of(&self, definition: &Arc<GroupDefinition>) -> Arc<ParsedDefinition> {
-        let mut cache = self.0.lock().expect("the cache lock is not poisoned");
+        let mut cache = self.0.lock();
         let address = Arc::as_ptr(definition).addr();
         if let Some(parsed) = cache.get(&address) {
             return parsed.clone();

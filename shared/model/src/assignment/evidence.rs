@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::is_default;
+use crate::is_default;
 use crate::time::Moment;
 
 /// The query that runs the probe of an [`AssignedComponent`](super::AssignedComponent) once. Returns a [`ProbeTrial`].

@@ -20,16 +20,16 @@ pub struct SupervisionSettings {
     /// No run has moved the role away from this host, so a component that already runs here is not an old primary.
     pub was_never_primary: bool,
     /// The coordinators know that this host is under emergency control.
-    #[serde(skip_serializing_if = "super::is_false")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub is_emergency_recorded: bool,
     /// The primary's host is lost, or its server is down in a paused group. This standby may be the last server.
-    #[serde(skip_serializing_if = "super::is_false")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub is_primary_lost: bool,
     /// The primary is lost, and this member was its standby, neither detached nor lost.
-    #[serde(skip_serializing_if = "super::is_false")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub followed_lost_primary: bool,
     /// This member is out of service for maintenance.
-    #[serde(skip_serializing_if = "super::is_false")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub is_drained: bool,
     /// This host's part of the `start` runbook, for emergency control. Empty if the agent can reverse every stop action.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -28,7 +28,7 @@ pub enum AutomaticFailoverSetting {
 impl Group {
     /// Returns the settings for fast failure detection, if the group uses it.
     pub fn fast_detection(&self) -> Option<FastFailureDetection> {
-        let Some(AutomaticFailoverSetting::Policy(policy)) = &self.automatic else { return None };
+        let policy = self.failover_policy()?;
         let replication = self.replication.as_ref()?;
         Some(FastFailureDetection {
             unreachable_after: policy.unreachable_after?,

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use super::{AutomaticFailoverSetting, FailoverPolicyMode, Group};
+use super::{FailoverPolicyMode, Group};
 use crate::ids::{ComponentName, MemberName};
 
 /// A configuration problem in a group, such as a split-brain risk that the file does not explicitly accept.
@@ -49,7 +49,7 @@ impl Group {
 
     /// Detects automatic failover after which the old primary could keep serving.
     fn unfenced_failover(&self) -> Option<GroupConfigIssue> {
-        let Some(AutomaticFailoverSetting::Policy(policy)) = &self.automatic else { return None };
+        let policy = self.failover_policy()?;
         if policy.mode != FailoverPolicyMode::On || policy.two_primaries.is_some() || self.is_fenced_by_standbys() {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use crate::{
     action::Capability,
-    group::{AutomaticFailoverSetting, FailoverPolicyMode, Group, GroupConfigIssue},
+    group::{FailoverPolicyMode, Group, GroupConfigIssue},
     plan::RunbookKind,
     runbook::Runbook,
     time::TimeSpan,
@@ -13,7 +13,7 @@ const SUGGESTED_LAG: TimeSpan = TimeSpan::from_secs(10);
 
 /// Returns why automatic failover, which is on, could never start `runbook`. The group lists it as `name`.
 pub fn check_automatic_consent(group: &Group, name: &str, runbook: &Runbook) -> Option<GroupConfigIssue> {
-    let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else { return None };
+    let policy = group.failover_policy()?;
     let is_automatic = policy.mode == FailoverPolicyMode::On && policy.runbook.as_str() == name;
     if !is_automatic || group.stateless || can_prove_no_loss(runbook) {
         return None;

@@ -5,8 +5,8 @@ use crate::{
     diagnostic::closest_name,
     expression::Expression,
     group::{
-        AutomaticFailoverSetting, FailoverPolicy, FencingMode, Group, GroupConfigIssue, ManagedReplication,
-        MonitoredComponent, REPAIR_MEMBER_INPUT, REPAIR_VARIABLES,
+        FencingMode, Group, GroupConfigIssue, ManagedReplication, MonitoredComponent, REPAIR_MEMBER_INPUT,
+        REPAIR_VARIABLES,
     },
     runbook::{Runbook, StepOperationDefinition},
     time::TimeSpan,
@@ -31,13 +31,6 @@ fn suggest<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> Stri
     }
 }
 
-fn policy_of(group: &Group) -> Option<&FailoverPolicy> {
-    match group.automatic.as_ref()? {
-        AutomaticFailoverSetting::Policy(policy) => Some(policy),
-        AutomaticFailoverSetting::ManualOnly(_) => None,
-    }
-}
-
 pub(super) fn check_group(group: &Group) -> Vec<GroupConfigIssue> {
     let mut issues = group.replication.as_ref().map_or_else(Vec::new, |section| check_replication(group, section));
     for (name, component) in &group.components {
@@ -47,7 +40,7 @@ pub(super) fn check_group(group: &Group) -> Vec<GroupConfigIssue> {
             issues.push(issue(btn::UNKNOWN_NAME, &["components", name.as_str(), "route"], message, remedy));
         }
     }
-    let Some(policy) = policy_of(group) else { return issues };
+    let Some(policy) = group.failover_policy() else { return issues };
     if let Some(timeout) = policy.unreachable_after {
         let path = ["automatic", "unreachable_after"];
         if group.replication.is_none() {
@@ -182,7 +175,7 @@ pub(super) fn check_runbook(group: &Group, name: &str, runbook: &Runbook) -> Vec
             issues.push(issue(btn::CONTRADICTION, &["runbooks", name], message, format!("use {replacement}")));
         }
     }
-    let repairs = policy_of(group).into_iter().flat_map(|policy| &policy.repairs);
+    let repairs = group.failover_policy().into_iter().flat_map(|policy| &policy.repairs);
     for (repair, rule) in repairs.filter(|(repair, rule)| rule.runbook.as_ref().unwrap_or(repair).as_str() == name) {
         let at = ["automatic", "repairs", repair.as_str()];
         let forbidden = runbook.all_steps().find_map(|step| match &step.work {

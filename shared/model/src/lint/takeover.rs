@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
 use crate::{
     diagnostic::ConfigDiagnostic,
-    group::{AutomaticFailoverSetting, FailoverPolicyMode, Group, GroupConfigIssue},
+    group::{FailoverPolicyMode, Group, GroupConfigIssue},
     parse,
     plan::{StepFailurePolicy, UnreachableHostPolicy},
     runbook::{HostSelector, Runbook, StepDefinition},
@@ -46,7 +46,7 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
 
 /// The name and file of the automatic failover runbook.
 fn runbook_of(group: &Group) -> Option<(String, String)> {
-    let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else { return None };
+    let policy = group.failover_policy()?;
     let file = group.runbooks.get(&policy.runbook).filter(|_| policy.mode != FailoverPolicyMode::Off)?;
     Some((policy.runbook.to_string(), file.clone()))
 }

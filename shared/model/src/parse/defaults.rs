@@ -26,7 +26,7 @@ pub(super) fn apply_defaults(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -
     let known: Vec<YamlEntry> =
         defaults.node.entries().iter().filter_map(|entry| validate_default(entry, faults)).collect();
     let spread = |entry: &YamlEntry| match entry.key.as_str() {
-        "prechecks" | "steps" => with_node(entry, apply_to_steps(&entry.node, &known)),
+        "prechecks" | "steps" => entry.with_node(apply_to_steps(&entry.node, &known)),
         _ => entry.clone(),
     };
     Some(YamlNode { at: root.at, content: YamlContent::Map(root.entries().iter().map(spread).collect()) })
@@ -62,11 +62,7 @@ fn validate_default(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) -> Optio
         let message = format!("unknown key {:?} in the defaults of {}", inner.key, entry.key);
         faults.add(inner.at, btn::UNKNOWN_KEY, message, remedy);
     }
-    Some(with_node(entry, YamlNode { at: entry.node.at, content: YamlContent::Map(valid) }))
-}
-
-fn with_node(entry: &YamlEntry, node: YamlNode) -> YamlEntry {
-    YamlEntry { key: entry.key.clone(), at: entry.at, node }
+    Some(entry.with_node(YamlNode { at: entry.node.at, content: YamlContent::Map(valid) }))
 }
 
 /// Applies the defaults to a list of steps or undo actions.
@@ -82,10 +78,10 @@ fn apply_to_steps(list: &YamlNode, defaults: &[YamlEntry]) -> YamlNode {
 
 fn apply_to_step(node: &YamlNode, defaults: &[YamlEntry]) -> YamlNode {
     let one = |entry: &YamlEntry| match (entry.key.as_str(), &entry.node.content) {
-        ("together", _) | ("undo", YamlContent::List(_)) => with_node(entry, apply_to_steps(&entry.node, defaults)),
-        ("undo", _) => with_node(entry, apply_to_step(&entry.node, defaults)),
+        ("together", _) | ("undo", YamlContent::List(_)) => entry.with_node(apply_to_steps(&entry.node, defaults)),
+        ("undo", _) => entry.with_node(apply_to_step(&entry.node, defaults)),
         (key, _) => match defaults.iter().find(|default| default.key == key) {
-            Some(default) => with_node(entry, merge_params(&default.node, &entry.node)),
+            Some(default) => entry.with_node(merge_params(&default.node, &entry.node)),
             None => entry.clone(),
         },
     };
@@ -113,7 +109,7 @@ pub fn merge_params(defaults: &YamlNode, own: &YamlNode) -> YamlNode {
     let mut merged: Vec<YamlEntry> = entries
         .iter()
         .map(|entry| match defaults.get(&entry.key) {
-            Some(default) => with_node(entry, merge_value(&entry.key, default, &entry.node)),
+            Some(default) => entry.with_node(merge_value(&entry.key, default, &entry.node)),
             None => entry.clone(),
         })
         .collect();

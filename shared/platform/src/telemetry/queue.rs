@@ -7,10 +7,11 @@ use std::{
     collections::VecDeque,
     fs::File,
     io::{self, Write},
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
 };
+
+use parking_lot::{Condvar, Mutex};
 
 use super::{LogFormat, LogTarget, open};
 
@@ -63,14 +64,10 @@ impl LogQueueState {
 }
 
 impl LogQueue {
-    fn lock(&self) -> MutexGuard<'_, LogQueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts the thread that writes queued lines to `file`. `target` is used to reopen the file. Call this only once.
     /// Lines logged before the call wait in the queue.
     pub(super) fn start(&'static self, file: File, target: LogTarget, format: LogFormat) -> io::Result<()> {
-        self.lock().format = format;
+        self.state.lock().format = format;
         thread::Builder::new().name("log".to_owned()).spawn(move || self.write_all_to(file, &target))?;
         atexit(finish);
         Ok(())
@@ -78,14 +75,14 @@ impl LogQueue {
 
     /// Requests that the log file be reopened before the next line is written.
     pub(super) fn reopen(&self) {
-        self.lock().needs_reopen = true;
+        self.state.lock().needs_reopen = true;
         self.changed.notify_all();
     }
 
     fn write_all_to(&self, mut file: File, target: &LogTarget) {
         loop {
-            let waiting = self.changed.wait_while(self.lock(), |state| state.lines.is_empty() && !state.needs_reopen);
-            let mut state = waiting.unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
+            self.changed.wait_while(&mut state, |state| state.lines.is_empty() && !state.needs_reopen);
             if std::mem::take(&mut state.needs_reopen) {
                 drop(state);
                 match open(target) {
@@ -98,7 +95,7 @@ impl LogQueue {
             drop(state);
             // A failed write also counts as a lost line.
             let written = file.write_all(&line.text);
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.bytes -= line.text.len();
             if written.is_err() {
                 state.lost += line.line_count;
@@ -110,14 +107,14 @@ impl LogQueue {
 
     /// Waits until the queue is drained or the timeout expires.
     fn finish(&self) {
-        let _ = self.changed.wait_timeout_while(self.lock(), FLUSH_TIMEOUT, |state| state.bytes > 0);
+        self.changed.wait_while_for(&mut self.state.lock(), |state| state.bytes > 0, FLUSH_TIMEOUT);
     }
 }
 
 /// Queues one log event per `write` call. Writing never blocks or fails.
 impl Write for &LogQueue {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.bytes + text.len() > BYTES_MAX {
             state.lost += 1;
             return Ok(text.len());

@@ -404,6 +404,7 @@ pub struct RunbookView {
 }
 
 /// A run that transferred the primary role successfully.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastPrimaryChangeView {
     pub run: RunId,
@@ -411,7 +412,6 @@ pub struct LastPrimaryChangeView {
     pub at: Moment,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
 }
 

@@ -10,6 +10,7 @@ use baton_model::{
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationsView {
     pub notices: WatchName,
@@ -17,7 +18,6 @@ pub struct NotificationsView {
     /// Who applied the file, when and why.
     pub applied: ChangeAuthor,
     pub channels: Vec<NotificationChannelView>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alive: Option<ExternalMonitorHeartbeatView>,
 }
 
@@ -66,11 +66,11 @@ pub struct FailingNotificationChannelView {
 }
 
 /// One coordinator's result in the output of `baton notifications test`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationTestResultView {
     pub coordinator: String,
     /// Why the test failed; `None` if the notification was delivered.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
 }
 

@@ -46,12 +46,12 @@ pub struct GroupQuarterlyStats {
     pub incomplete: bool,
 }
 
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LongestOutage {
     pub run: RunId,
     /// The upper bound of the downtime.
     pub lasted: TimeSpan,
     /// Whether the downtime met the objective; `None` if there is no objective or the result is inconclusive.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<bool>,
 }

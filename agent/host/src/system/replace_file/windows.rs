@@ -41,11 +41,7 @@ impl DirEntryHandle {
 
     /// The entry's metadata, if it exists. Links are not followed.
     pub fn find(&self) -> io::Result<Option<Metadata>> {
-        match self.path.symlink_metadata() {
-            Ok(found) => Ok(Some(found)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        baton_platform::missing_files::if_found(self.path.symlink_metadata())
     }
 
     /// Opens the file for reading.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use postgres_protocol::escape::escape_identifier;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -120,7 +121,7 @@ impl SlonyLogEntry {
 
     /// The SQL statement, with a trailing newline.
     pub fn sql(&self) -> Result<String, String> {
-        let table = format!("{}.{}", quote_identifier(&self.schema), quote_identifier(&self.table));
+        let table = format!("{}.{}", escape_identifier(&self.schema), escape_identifier(&self.table));
         if let Some(tail) = &self.statement_tail {
             return self.legacy_sql(&table, tail);
         }
@@ -129,14 +130,14 @@ impl SlonyLogEntry {
         let set = || {
             list(
                 new.iter()
-                    .map(|(column, value)| format!("{} = {}", quote_identifier(column), quote_literal(*value)))
+                    .map(|(column, value)| format!("{} = {}", escape_identifier(column), quote_literal(*value)))
                     .collect(),
             )
         };
         let matches = || {
             let item = |(column, value): &ColumnValuePair<'_>| match value {
-                Some(_) => format!("{} = {}", quote_identifier(column), quote_literal(*value)),
-                None => format!("{} IS NULL", quote_identifier(column)),
+                Some(_) => format!("{} = {}", escape_identifier(column), quote_literal(*value)),
+                None => format!("{} IS NULL", escape_identifier(column)),
             };
             key.iter().map(item).collect::<Vec<_>>().join(" AND ")
         };
@@ -147,7 +148,7 @@ impl SlonyLogEntry {
             "I" if new.is_empty() => format!("INSERT INTO {table} DEFAULT VALUES;\n"),
             "I" => format!(
                 "INSERT INTO {table} ({}) VALUES ({});\n",
-                list(new.iter().map(|(column, _)| quote_identifier(column)).collect()),
+                list(new.iter().map(|(column, _)| escape_identifier(column)).collect()),
                 list(new.iter().map(|(_, value)| quote_literal(*value)).collect())
             ),
             // An UPDATE that changed nothing is logged without new values. Write it as an SQL comment.
@@ -187,10 +188,6 @@ fn json(pairs: Vec<ColumnValuePair<'_>>) -> String {
     let object: Map<String, Value> =
         pairs.into_iter().map(|(column, value)| (column.to_owned(), value.into())).collect();
     if object.is_empty() { String::new() } else { Value::Object(object).to_string() }
-}
-
-fn quote_identifier(text: &str) -> String {
-    format!("\"{}\"", text.replace('"', "\"\""))
 }
 
 /// Quotes a value as an SQL literal. It assumes `standard_conforming_strings = on`, which the generated SQL file sets.

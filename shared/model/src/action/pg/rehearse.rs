@@ -41,6 +41,7 @@ const MAX_RATES: std::ops::RangeInclusive<ByteSize> = ByteSize(32 << 10)..=ByteS
 ///
 /// The copy uses the standby's configuration files, port and `pg_hba.conf`. Archiving, replication and autovacuum are
 /// off, and `shared_buffers` is 128 MB.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PgRehearseParams {
@@ -57,7 +58,6 @@ pub struct PgRehearseParams {
     #[serde(default = "min_free")]
     pub min_free: ByteSize,
     /// The most that `pg_basebackup` copies per second, from `32KiB` to `1GiB`. Default: no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_rate: Option<ByteSize>,
     /// A program and its arguments, which restores a backup instead of copying the standby. It runs as the server's
     /// user, and must fill `{data}`, and `{tablespaces}` if there are any. These two are replaced in its arguments. The
