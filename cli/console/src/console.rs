@@ -64,7 +64,6 @@ pub struct WebConsole {
     last_request: Mutex<Instant>,
 }
 
-/// Locks a mutex, ignoring poisoning. Locks are held briefly and never across an await.
 impl WebConsole {
     /// Creates the console for the given operator, and generates its secret base path.
     pub fn new(backend: Arc<dyn ConsoleBackend>, random: RandomSource, context: PageRenderContext) -> Arc<Self> {

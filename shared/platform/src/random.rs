@@ -57,7 +57,6 @@ impl RandomSource {
     }
 
     fn with<T>(&self, draw: impl FnOnce(&mut StdRng) -> T) -> T {
-        // A poisoned lock is harmless: any generator state is valid.
         draw(&mut self.generator.lock())
     }
 }

@@ -7,6 +7,8 @@ use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
+// A dependency only for the feature that limits its level.
+use log as _;
 use tracing_subscriber::EnvFilter;
 
 use crate::{os, private_files};

@@ -72,7 +72,7 @@ fn secret_never_appears_in_logs_state_files_or_cli_output() {
     let secrets = BTreeMap::from([("fdb".to_owned(), format!("{VALUE}\n"))]);
     let mut world = TestInstallation::with(
         &HOSTS,
-        &TestInstallationOptions { secrets, log: Some("trace".to_owned()), ..TestInstallationOptions::default() },
+        &TestInstallationOptions { secrets, log: Some("debug".to_owned()), ..TestInstallationOptions::default() },
     );
     world.write("target.properties", "# mine\ndb.password=old\n");
     let pieces = PIECES.replace("${PASSWORD%%", "$${PASSWORD%%").replace("${PASSWORD#", "$${PASSWORD#");
@@ -163,6 +163,6 @@ fn assert_secret_not_leaked(world: &TestInstallation, outputs: &[CommandOutput])
         assert!(marked.iter().any(|path| path.ends_with(expected_file)), "no marker in {expected_file}: {marked:#?}");
     }
     let logs = files(&root).into_iter().filter(|path| path.ends_with("log"));
-    let traced = logs.filter(|path| std::fs::read_to_string(path).is_ok_and(|log| log.contains("TRACE")));
+    let traced = logs.filter(|path| std::fs::read_to_string(path).is_ok_and(|log| log.contains("DEBUG")));
     assert_eq!(traced.count(), 6, "three coordinators and three agents log everything");
 }
