@@ -130,8 +130,14 @@ mod long {
             let is_program = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o100 != 0;
             paths.map(|(_, path)| (path.strip_prefix(root.path()).unwrap().to_owned(), is_program(&path))).collect()
         };
-        // It allowed the client any arguments. The changelog names its replacement.
-        let removed = BTreeSet::from([(PathBuf::from("samples/mariadb/policy.toml"), false)]);
+        // The changelog names their replacements.
+        let removed = [
+            "runbooks/postgresql/force.yaml",
+            "runbooks/postgresql/return.yaml",
+            "runbooks/postgresql/switch-site.yaml",
+            "samples/mariadb/policy.toml",
+        ];
+        let removed = BTreeSet::from(removed.map(|path| (PathBuf::from(path), false)));
         assert_eq!(&files(released()) - &files(generated()), removed);
     }
 }
