@@ -132,15 +132,14 @@ impl<'a> Backfill<'a> {
                 self.primary.context.output().line(fault.message);
             }
         }
-        match self.commands.can_fetch() {
-            true => self.archive_missing_files().await?,
-            false => self.offer_files().await?,
-        }
         if !self.wal.queued.is_empty() {
             // After a failure, the archiver waits for a minute or for the next segment.
             self.switch_segment().await?;
         }
-        Ok(())
+        match self.commands.can_fetch() {
+            true => self.archive_missing_files().await,
+            false => self.offer_files().await,
+        }
     }
 
     async fn archive_missing_files(&mut self) -> Result<(), Fault> {
