@@ -15,7 +15,8 @@ use crate::{
 
 const EXAMPLE: &str = include_str!("../../../../../deploy/products/virtual-ip/1/example.yaml");
 const TIMEOUT: Duration = Duration::from_secs(90);
-const AUTOMATIC: &str = "automatic: { mode: on, grace: 3s }\n";
+/// Repairs would hide the states that this test checks.
+const AUTOMATIC: &str = "automatic: { mode: on, grace: 3s, repairs: null }\n";
 /// An add-on whose step fails after the address has been removed, and before the role moves.
 const FAILING_ADD_ON: &str = "product: failing
 version: 1
