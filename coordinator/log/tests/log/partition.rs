@@ -84,6 +84,10 @@ fn wait_for_successor(cluster: &TestCluster, old: u64, deadline: Duration) -> u6
 fn new_leader_counts_silence_from_last_contact_of_any_voter() {
     let cluster = TestCluster::on_disks(3, |_| {});
     cluster.propose(b"before");
+    // A follower whose log is still empty cannot vote.
+    for member in cluster.running() {
+        wait_applied(member.log(), "the entry", |ledger| ledger.has(b"before"));
+    }
     let old = cluster.leader().id;
     // This follower's election timeout expires first, and it hears nothing of the confirmations that follow.
     let early = (1..=3).find(|id| *id != old).expect("a follower");
