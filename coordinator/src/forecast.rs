@@ -96,7 +96,7 @@ pub fn forecast(input: &ForecastInput<'_>) -> Vec<LossForecast> {
         unreachable.retain(|host| !is_of_primary(host));
         unreachable.extend(hosts);
         let observed = input.observed.after_loss(&group.primary, &unreachable);
-        let is_host_lost = definition.all_hosts().any(|host| is_of_primary(host) && !observed.is_connected(host));
+        let is_host_lost = observed.is_primary_host_lost(group, definition);
         let failed_start = input.failed.start.as_deref().filter(|_| !is_host_lost);
         let is_site_lost = site.is_some();
         let loss = Loss { input, plans: &plans, observed, is_host_lost, is_site_lost, failed_start, quorum };
@@ -409,7 +409,7 @@ impl Loss<'_> {
         let parsed = self.runbook(runbook);
         let inputs: String =
             parsed.iter().flat_map(|own| own.required_inputs()).map(|name| format!(" -i {name}=…")).collect();
-        let Downtime { span, timed } = downtime::of_failover(self, runbook, policy);
+        let Downtime { span, timed } = downtime::of_failover(self, runbook, target, policy);
         let outcome = ForecastOutcome {
             recovery: if policy.is_some() { Recovery::Automatic } else { Recovery::Manual },
             loses_quorum: false,

@@ -9,6 +9,7 @@ mod check_databases;
 mod check_login;
 mod check_unreplicated;
 mod checkpoint;
+mod checks;
 mod client_gate;
 mod commit_check;
 mod commit_monitor;

@@ -102,7 +102,7 @@ pub enum PgServerMode {
 #[derive(Debug, Clone)]
 pub struct LocalPgServerStatus {
     pub control: PgControlData,
-    /// All of the server's running processes.
+    /// The server's running processes. [`LocalPgServer::inspect_postmaster`] may list only one.
     pub processes: Vec<ProcessInfo>,
     /// Whether processes remain, and all of them have been killed. They can acknowledge no commit, but a write that
     /// they began may still reach the WAL.
@@ -112,6 +112,12 @@ pub struct LocalPgServerStatus {
     /// The pid and start time of the postmaster that was asked to promote, as read from [`PROMOTION_MARKER_FILE`].
     promoted: Option<String>,
     lock: PostmasterPidFile,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ProcessListing {
+    All,
+    Postmaster,
 }
 
 /// The contents of `postmaster.pid`: the pid, the port and socket, and the startup status.
@@ -296,6 +302,16 @@ impl LocalPgServerStatus {
 impl LocalPgServer {
     /// Reads the server's state from its files and processes.
     pub async fn inspect(&self, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
+        self.inspect_with(ProcessListing::All, io_timeout).await
+    }
+
+    /// Like [`Self::inspect`], but lists only the postmaster while the server accepts connections. Periodic work uses
+    /// this, because reading the processes of 500 sessions takes 30 ms.
+    pub async fn inspect_postmaster(&self, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
+        self.inspect_with(ProcessListing::Postmaster, io_timeout).await
+    }
+
+    async fn inspect_with(&self, listing: ProcessListing, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
         let own = ownership::effective_uid();
         if own != 0 && own != self.uid {
             let message = format!(
@@ -304,18 +320,19 @@ impl LocalPgServer {
             );
             return Err(Fault::new(btn::PG_NO_PERMISSION, message, "Run the agent as root, or as that user."));
         }
-        let snapshot = self.read_snapshot(read_control_file, io_timeout).await?;
+        let snapshot = self.read_snapshot(read_control_file, listing, io_timeout).await?;
         // Read the state again if a standby may have started during the first read. The files are read before the
         // processes are listed, so such a standby appears to have no postmaster. It would then count as writable and be
         // killed.
         let may_be_new =
             snapshot.has_standby_signal && snapshot.mode() == PgServerMode::Writable && snapshot.postmaster().is_none();
-        if may_be_new { self.read_snapshot(read_control_file, io_timeout).await } else { Ok(snapshot) }
+        if may_be_new { self.read_snapshot(read_control_file, listing, io_timeout).await } else { Ok(snapshot) }
     }
 
     async fn read_snapshot(
         &self,
         read_control: fn(&Path) -> io::Result<PgControlData>,
+        listing: ProcessListing,
         io_timeout: Duration,
     ) -> Result<LocalPgServerStatus, Fault> {
         let data = self.data.clone();
@@ -329,7 +346,12 @@ impl LocalPgServer {
         let (control, lock, is_marked, promoted) = read.await?.map_err(|error| self.file_access_fault(&error))?;
         // List the processes after reading the files. A server that starts in between is then reported as running,
         // which is safer than reporting it as down.
-        let processes = processes::find_by_working_directory(&self.data, &SERVER_PROGRAM_NAMES).await?;
+        let list = |only: Option<i32>| processes::find_by_working_directory(&self.data, &SERVER_PROGRAM_NAMES, only);
+        let postmaster = lock.pid.filter(|_| listing == ProcessListing::Postmaster && lock.status == "ready");
+        let mut processes = list(postmaster).await?;
+        if postmaster.is_some() && processes.iter().all(ProcessInfo::is_killed) {
+            processes = list(None).await?;
+        }
         let is_killed = !processes.is_empty() && processes.iter().all(ProcessInfo::is_killed);
         Ok(LocalPgServerStatus { control, processes, is_killed, has_standby_signal: is_marked, promoted, lock })
     }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use baton_model::{
-    action::{Action, Capability},
+    action::{Action, ActionSpec, Capability},
     ids::TaskId,
     order::TaskOrder,
     outcome::{DryRunObservation, Fault, TaskOutcome, TaskReport},
@@ -151,10 +151,13 @@ impl TaskAttempt {
                 return build_report(result, None, started, self.now());
             }
         };
-        let result = tokio::select! {
+        let mut result = tokio::select! {
             result = self.execute(&context) => result,
             never = forward_progress(notes, &self.requests, &task) => match never {},
         };
+        if let Some(database) = ActionSpec::of(&self.order.action).database.filter(|own| own.rules().counts_omissions) {
+            database.shrink_if_too_large(&mut result.data);
+        }
         build_report(result, Some(&context), started, self.now())
     }
 

@@ -150,7 +150,7 @@ impl HostRoleProvider for HttpStatusSource {
         }
         for location in &Vec::from_iter(servers.iter().filter_map(server_of)) {
             let server = LocalPgServer::find(location, FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
-            let status = server.inspect(FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
+            let status = server.inspect_postmaster(FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
             if !status.accepts_writes() {
                 return Err(format!("{}: {}", server.name, status.describe()));
             }

@@ -160,6 +160,11 @@ pub(crate) enum GatedClusterFeature {
     DiscardPermits,
     /// A refusal names `baton schedule list` instead of its former alias.
     ScheduleListRemedy,
+    /// A restarted standby is trusted if its data is whole, and one whose agent is silent stays synchronous while it is
+    /// needed.
+    StandbyData,
+    /// The leader decides whether the cooldown applies, because only it knows whether the primary's host is lost.
+    CooldownByLeader,
 }
 
 impl GatedClusterFeature {
@@ -214,7 +219,11 @@ impl GatedClusterFeature {
             | Self::ReturnedMembers
             | Self::RenamedMembers
             | Self::PlannedStops => FeatureLevel(9),
-            Self::AdvanceConsent | Self::DiscardPermits | Self::ScheduleListRemedy => FeatureLevel(10),
+            Self::AdvanceConsent
+            | Self::DiscardPermits
+            | Self::ScheduleListRemedy
+            | Self::StandbyData
+            | Self::CooldownByLeader => FeatureLevel(10),
         }
     }
 }
@@ -242,6 +251,7 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(10), "state.groups.*.replication.promoted_timeline"),
     (FeatureLevel(10), "state.groups.*.replication.refused_discards"),
     (FeatureLevel(10), "state.groups.*.replication.restored_timeline"),
+    (FeatureLevel(10), "state.groups.*.replication.trusted_logs"),
 ];
 
 /// Returns the feature level required to apply this proposal.

@@ -55,7 +55,9 @@ pub use gate::{Gate, GateCondition};
 pub use notifications::NotificationState;
 pub use rehearsal::{RehearsalHistory, RehearsalRecord};
 pub use repair::{RepairHistory, RepairRule, RepairTarget};
-pub use replication::{PromotionProof, ReplicationRule, ReplicationState, RunReplicationState, SynchronousSet};
+pub use replication::{
+    PromotionProof, ReplicationRule, ReplicationState, RunReplicationState, SynchronousSet, TrustedLog,
+};
 pub use run::{HistoryEvent, PostponedSequences, Run, RunPhase, StepHandover, StepState, TaskState, TaskStatus};
 pub use scheduled_run::{DrillFailback, DrillRun, ScheduledRun, ScheduledSiteMove};
 pub use site_move::{SiteMove, SiteMoveGroup};

@@ -98,7 +98,7 @@ pub fn ranked_targets(
             hosts().any(|host| findings.has_failed_on(host)),
             sampled.is_some_and(|own| own.problem == Some(StandbyProblem::Down)),
             observed.failed_targets.iter().rposition(|failed| Some(failed) == target.as_ref()),
-            sampled.is_some_and(|own| own.has_unusable_database()),
+            sampled.is_some_and(|own| own.would_serve_worse()),
             // This ranks below a failed failover: the member that refuses logins may be the only one with all the WAL.
             target.as_ref().is_some_and(|own| admits_too_few_standbys(group, definition, own, observed, findings)),
             sampled.is_some_and(|own| own.status.lag > Some(LONG_LAG)),

@@ -249,7 +249,7 @@ fn target_problem<'a>(
     let target = evidence.replication.get(member)?;
     let primary_role = evidence.replication.get(&plan.old).map(|primary| primary.status.role);
     let unready = |problem, reason| Some(UnreadyFailoverTarget { member, role: target.status.role, problem, reason });
-    if plan.kind != RunbookKind::Forced && target.has_unusable_database() {
+    if plan.kind != RunbookKind::Forced && target.would_serve_worse() {
         return unready(StandbyProblem::Broken, target.status.reason.clone());
     }
     let Some(problem) = target.problem else {

@@ -48,6 +48,13 @@ impl GroupObservation {
         self.connected.contains(host)
     }
 
+    /// Baton cannot restart such a primary, so no cooldown applies.
+    pub fn is_primary_host_lost(&self, group: &Group, definition: &baton_model::group::Group) -> bool {
+        definition
+            .all_hosts()
+            .any(|host| definition.member_of(host) == Some(&group.primary) && !self.is_connected(host))
+    }
+
     /// Returns what the leader would observe if the primary's server failed and the `lost` hosts became unreachable.
     pub fn after_loss(&self, primary: &MemberName, lost: &BTreeSet<HostName>) -> Self {
         let mut after = Self { connected: &self.connected - lost, ..self.clone() };

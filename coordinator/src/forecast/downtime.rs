@@ -1,10 +1,11 @@
-//! Estimates the downtime of a recovery: the waits that the group file implies, and the steps as earlier runs took them.
+//! Estimates the downtime of a recovery: the waits that the group file implies, the target's replay backlog, and the
+//! steps as earlier runs took them.
 
 use baton_engine::{lease, state::Group};
 use baton_model::{
     ended_run::{FinishedRunSummary, RunResult},
     group::{AGENT_RECONNECT_TIME, FailoverPolicy},
-    ids::RunbookName,
+    ids::{MemberName, RunbookName},
     plan::RunbookKind,
     time::TimeSpan,
 };
@@ -41,7 +42,12 @@ pub(super) fn of_restart(group: &Group, runbook: &RunbookName) -> Downtime {
 }
 
 /// `policy` is `None` for a failover that an operator starts.
-pub(super) fn of_failover(loss: &Loss<'_>, runbook: &RunbookName, policy: Option<&FailoverPolicy>) -> Downtime {
+pub(super) fn of_failover(
+    loss: &Loss<'_>,
+    runbook: &RunbookName,
+    target: &MemberName,
+    policy: Option<&FailoverPolicy>,
+) -> Downtime {
     let group = loss.input.group;
     let of_switchover = || {
         fastest(group, |run| {
@@ -53,13 +59,16 @@ pub(super) fn of_failover(loss: &Loss<'_>, runbook: &RunbookName, policy: Option
     let has_quorum_fencing = group.replication.set.required_acks > 0 && group.has_quorum_fencing();
     let lease = lease::max_lease_validity(group).filter(|_| loss.is_host_lost && !has_quorum_fencing);
     let start = policy.map_or(TimeSpan(0), |policy| time_until_start(loss, policy));
-    let span = TimeSpan(start.0 + steps.unwrap_or(STEPS_MIN).0).max(lease.unwrap_or_default());
+    // The target replays its backlog while the failure is being detected.
+    let replay = loss.observed.replication.get(target).and_then(|own| own.status.replay_time).unwrap_or_default();
+    let span = TimeSpan(start.max(replay).0 + steps.unwrap_or(STEPS_MIN).0).max(lease.unwrap_or_default());
     Downtime { span, timed: steps.is_some() }
 }
 
 pub(super) fn time_until_start(loss: &Loss<'_>, policy: &FailoverPolicy) -> TimeSpan {
     let (group, now) = (loss.input.group, loss.input.now);
-    let cooldown = group.automatic.remaining_cooldown(policy.cooldown, now).unwrap_or_default();
+    let cooldown =
+        group.automatic.remaining_cooldown(policy.cooldown, now).filter(|_| !loss.is_host_lost).unwrap_or_default();
     let grace = match loss.quorum.loses_leader() {
         true => policy.grace,
         false => group.primary_since.plus(policy.grace).since(now),

@@ -276,7 +276,7 @@ impl<'a> ReplicationAssessor<'a> {
     ) -> MemberReplicationStatus {
         let latest = host.results.and_then(|kept| self.read(host, &kept.latest, primary));
         let has_diverged = latest.as_ref().is_some_and(|report| report.has_diverged);
-        let unusable_database = latest.as_ref().and_then(|report| report.unusable_database.clone());
+        let drawback = latest.as_ref().and_then(|report| report.drawback.clone());
         let remedy = latest.as_ref().and_then(|report| report.missing_objects_remedy.clone());
         let read = self.current_sample(host).and_then(|sampled| {
             let too_old = || (StandbyProblem::NotSampled, format!("the agent on {} reports no status", host.host));
@@ -310,7 +310,7 @@ impl<'a> ReplicationAssessor<'a> {
         let remedy = remedy.filter(|_| problem == Some(StandbyProblem::MissingObjects));
         let needs_manual_repair = remedy.is_some();
         status.reason.extend(remedy.map(|remedy| format!("; {remedy}")));
-        let assessment = Some(match (problem, unusable_database.or(unreachable)) {
+        let assessment = Some(match (problem, drawback.or(unreachable)) {
             (Some(problem), _) => problem.assessment(),
             (None, Some(reason)) => {
                 status.reason = reason;

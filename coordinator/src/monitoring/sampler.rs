@@ -21,7 +21,9 @@ use baton_engine::{
 };
 use baton_log::RaftLog;
 use baton_model::{
-    data_loss::{GroupSamples, HostSamples, TimestampedHostSample, format_duration, limit_sample_size},
+    action::ActionSpec,
+    data_loss::{GroupSamples, HostSamples, TimestampedHostSample, format_duration},
+    group::SAMPLE_BYTES_MAX,
     ids::{GroupName, HostName, MemberName, SampleName},
     outcome::Fault,
     replication::MemberReplicationStatus,
@@ -44,9 +46,11 @@ use crate::{
 };
 
 mod lag_history;
+mod replay_rate;
 mod replication;
 
 use lag_history::GroupLagHistory;
+use replay_rate::ReplayHistory;
 use replication::ReplicationSampleCutoffTimes;
 
 /// Interval between checks for hosts that are due to be polled.
@@ -113,10 +117,11 @@ struct HostStatusPollState {
     role: HostRoleHistory,
     /// Why the role could not be read from the last response.
     role_error: Option<String>,
+    replay: ReplayHistory,
 }
 
 impl HostStatusPollState {
-    /// Updates the host's reported role from a response. `committed` is the host's last sample in the Raft log, which a
+    /// Updates the host's reported role and its rate of replay from a response. `committed` is the host's last sample in the Raft log, which a
     /// new leader uses as its starting point.
     fn record_response(
         &mut self,
@@ -124,6 +129,10 @@ impl HostStatusPollState {
         response: &TimestampedHostSample,
         committed: Option<&TimestampedHostSample>,
     ) {
+        let database = query.replication.as_ref().filter(|_| response.progress.behind_since.is_some());
+        let status = database.and_then(|own| own.database.status(&query.host, &response.data, None));
+        self.replay.record(response.seen, status.map(|status| status.positions));
+
         let before = committed.filter(|_| self.role.is_empty());
         for TimestampedHostSample { seen: requested_at, data, .. } in before.into_iter().chain([response]) {
             match query.is_primary(data) {
@@ -139,6 +148,25 @@ impl HostStatusPollState {
             }
         }
     }
+}
+
+/// Leaves out the details of a response that is too large to store. Fails if that is not enough.
+fn limit_size(query: &HostStatusQuery, mut response: TimestampedHostSample) -> Result<TimestampedHostSample, Fault> {
+    if let Some(database) = query.action.as_ref().ok().and_then(|own| ActionSpec::of(&own.action).database) {
+        database.shrink_if_too_large(&mut response.data);
+    }
+    let bytes = response.data.to_string().len();
+    if bytes <= SAMPLE_BYTES_MAX {
+        return Ok(response);
+    }
+
+    let HostStatusQuery { sample, host, .. } = query;
+    let message = format!(
+        "the result of periodic query {sample} from {host} was discarded: {bytes} bytes exceeds the size limit."
+    );
+    let remedy =
+        "Split the query into several entries under \"samples\" in the group file, with fewer databases in each.";
+    Err(Fault::new(btn::SAMPLE_DISCARDED, message, remedy))
 }
 
 /// Whether a response must be committed to the Raft log.
@@ -221,23 +249,9 @@ impl HostStatusSampler {
             (Err(fault), _) => Err(fault.clone()),
             (Ok(_), Err(_)) => return,
         };
-        let response = response.and_then(|data| {
-            limit_sample_size(data)
-                .map(|data| self.annotate(&key.0, query, TimestampedHostSample::new(requested_at, data)))
-                .map_err(|bytes| {
-                    let message = format!(
-                        "the result of periodic query {} from {} was discarded: {bytes} bytes exceeds the \
-                         size limit.",
-                        key.1, key.2
-                    );
-                    Fault::new(
-                        btn::SAMPLE_DISCARDED,
-                        message,
-                        "Split the query into several entries under \"samples\" in the group file, with fewer \
-                     databases in each.",
-                    )
-                })
-        });
+        let response = response
+            .map(|data| self.annotate(&key.0, query, TimestampedHostSample::new(requested_at, data)))
+            .and_then(|response| limit_size(query, response));
         let committed = self.committed(&key);
         let to_commit: Vec<TimestampedHostSample> = {
             let mut term_state = self.lock();
@@ -298,8 +312,7 @@ impl HostStatusSampler {
         self.lock().lag.get(group).map(|history| history.of(member)).unwrap_or_default()
     }
 
-    /// Adds replication progress to a host's status sample, computed from the earlier samples. Does nothing if the
-    /// cluster's Raft log format is too old to store the progress (below feature level 7).
+    /// Adds replication progress to a host's status sample, computed from the earlier samples.
     fn annotate(
         &self,
         group: &GroupName,
@@ -344,7 +357,14 @@ impl HostStatusSampler {
         let failure = |query: &HostStatusQuery| {
             term_state.get(group, query).filter(|poll| poll.last_request >= times.last_run_end)?.fault.as_ref()
         };
-        replication::assess_group(&queries, &samples, failure, &primary, times, now)
+        let mut members = replication::assess_group(&queries, &samples, failure, &primary, times, now);
+
+        let goal = members.get(&primary).map(|own| own.status.positions.clone()).unwrap_or_default();
+        for own in members.values_mut() {
+            let poll = term_state.polls.get(group).and_then(|polls| polls.get(&(own.sample.clone(), own.host.clone())));
+            own.status.replay_time = poll.and_then(|poll| poll.replay.time_to_reach(&goal));
+        }
+        members
     }
 
     fn committed(&self, (group, sample, host): &HostSampleKey) -> Option<TimestampedHostSample> {

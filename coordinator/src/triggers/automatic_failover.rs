@@ -27,7 +27,7 @@ use baton_model::{
     ids::{ComponentName, GroupName, HostName, MemberName, RunId},
     outcome::Fault,
     plan::ExecutionPlan,
-    replication::ReplicationRole,
+    replication::{ReplicationRole, ReplicationStatus},
     time::{Moment, TimeSpan},
 };
 use baton_platform::{clock::Clock, supervisor::spawn_child};
@@ -334,26 +334,16 @@ impl AutomaticFailoverMonitor {
         }
 
         let evidence = format!("{}, for {}", failure.description, failure.held_for);
+        let choice = self.choose_plan(name, monitored, &failure, &evidence).await;
         if monitored.policy.mode != FailoverPolicyMode::On {
-            let now = self.proposer.now();
-            let state = self.log.with(|replica| replica.group_with_dependencies(name));
-            let refusal =
-                |plan: &ExecutionPlan| self.admission().check_cached(plan, RunTrigger::Automatic).first_blocker();
-            let blocker = blocking::run_now(|| {
-                automatic_plan::find_blocker(
-                    &state,
-                    state.groups.get(name)?,
-                    &monitored.group,
-                    &monitored.policy,
-                    refusal,
-                    now,
-                )
-            });
+            let blocker = choice.err().and_then(|(blocker, _)| blocker);
+            let (code, blocker) =
+                blocker.map(|fault| (fault.code, fault.message.trim_end_matches('.').to_owned())).unzip();
             self.back_off(name);
             let description = automatic_plan::describe_observed(&monitored.policy, &evidence, blocker.as_deref());
-            return self.record_decision_once(name, blocker.as_deref().unwrap_or("observed"), description).await;
+            return self.record_decision_once(name, code.as_deref().unwrap_or("observed"), description).await;
         }
-        let (started, waits_for_target) = match self.choose_plan(name, monitored, &failure, &evidence).await {
+        let (started, waits_for_target) = match choice {
             Ok(_) if verdict == PrimaryVerdict::Undecided => return self.retry_after(name, EVIDENCE_RETRY),
             Ok((plan, acceptance)) => (self.start(plan, acceptance, &evidence).await, false),
             Err((fault, waits_for_target)) => (Err(fault), waits_for_target),
@@ -364,8 +354,9 @@ impl AutomaticFailoverMonitor {
             // will detect the primary's failure again.
             Err(None) => {}
             Err(Some(fault)) => {
-                // The run that the plan was to supersede may have just ended.
-                match waits_for_target || fault.code == btn::GROUP_BUSY {
+                // The run that the plan was to supersede may have just ended. Below feature level 10, the cooldown
+                // applies to a lost host too.
+                match waits_for_target || [btn::GROUP_BUSY, btn::AUTOMATIC_COOLDOWN].contains(&fault.code.as_str()) {
                     true => self.retry_after(name, TARGET_RETRY),
                     false => self.back_off(name),
                 }
@@ -389,6 +380,11 @@ impl AutomaticFailoverMonitor {
         let group = state.groups.get(name).ok_or_else(|| (Some(group_not_found(name)), false))?;
         let (mut blocker, mut waits_for_target) = (None, false);
         let observed = self.admission().observe(name);
+        if let Some(refusal) = group.cooldown_refusal(name, now)
+            && !observed.is_primary_host_lost(group, definition)
+        {
+            return Err((Some(refusal), true));
+        }
         let findings = self.readiness.findings_for_failover(&state, definition, &policy.runbook, &observed).await;
         let mut targets = automatic_plan::ranked_targets(group, definition, &policy.to, &observed, &findings);
         // An operator has chosen the members of an interrupted move, and other groups may be waiting for one of them.
@@ -397,8 +393,10 @@ impl AutomaticFailoverMonitor {
             if run.transferred { Some(run.plan.old.clone()) } else { run.plan.new.clone() }
         });
         let is_ready = |member: &MemberName| {
-            let status = observed.replication.get(member).map(|own| &own.status);
-            status.is_none_or(|own| own.role == ReplicationRole::Standby && own.database_problems.is_empty())
+            observed.replication.get(member).is_none_or(|own| {
+                let ReplicationStatus { role, database_problems, .. } = &own.status;
+                *role == ReplicationRole::Standby && database_problems.is_empty() && !own.would_serve_worse()
+            })
         };
         targets.sort_by_key(|target| !(*target == chosen && chosen.as_ref().is_some_and(is_ready)));
         let is_crash_loop = failure.passes_probes && !group.replication.is_primary_outdated;
@@ -473,19 +471,12 @@ impl AutomaticFailoverMonitor {
         }
     }
 
-    /// Delays the next failover attempt after a rejection, because each attempt writes a large plan to the Raft log. If
-    /// the group is still in the cooldown period after an earlier failover, the delay lasts until that period ends.
+    /// Delays the next failover attempt after a rejection, because each attempt writes a large plan to the Raft log.
     fn back_off(&self, name: &GroupName) {
         let now = self.now();
-        let wall_clock = self.proposer.now();
-        let cooldown_left = self.log.with(|replica| {
-            let group = replica.state.groups.get(name)?;
-            group.automatic.remaining_cooldown(group.definition.automatic.as_ref()?.cooldown, wall_clock)
-        });
         if let Some(watched) = self.lock().watched.get_mut(name) {
-            watched.rejections = (watched.rejections + u32::from(cooldown_left.is_none())).min(6);
-            let wait = cooldown_left.unwrap_or(TimeSpan(RETRY_BACKOFF_STEP.0 * u64::from(watched.rejections)));
-            watched.retry_at = now.plus(wait);
+            watched.rejections = (watched.rejections + 1).min(6);
+            watched.retry_at = now.plus(TimeSpan(RETRY_BACKOFF_STEP.0 * u64::from(watched.rejections)));
         }
     }
 

@@ -15,7 +15,6 @@ use serde_with::skip_serializing_none;
 
 use crate::{
     database::{FailoverSamples, SELF_DESCRIBING},
-    group::SAMPLE_BYTES_MAX,
     ids::{HostName, SampleName},
     replication::{MemberReplicationStatus, ReplicationProgress, StandbyProblem},
     time::{Moment, TimeSpan},
@@ -57,18 +56,6 @@ impl TimestampedHostSample {
             data
         };
         self.progress == other.progress && without_time(&self.data) == without_time(&other.data)
-    }
-}
-
-/// Shrinks a replication status sample that exceeds [`SAMPLE_BYTES_MAX`]. If it is still too large, returns its size as
-/// the error.
-pub fn limit_sample_size(mut data: Value) -> Result<Value, usize> {
-    if data.to_string().len() > SAMPLE_BYTES_MAX {
-        SELF_DESCRIBING.iter().for_each(|database| database.shrink(&mut data));
-    }
-    match data.to_string().len() {
-        bytes if bytes > SAMPLE_BYTES_MAX => Err(bytes),
-        _ => Ok(data),
     }
 }
 

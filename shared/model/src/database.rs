@@ -10,12 +10,13 @@ use std::{
     ops::Deref,
 };
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
     data_loss::{DataLossEstimate, FailoverHosts, GroupSamples, HostSamples, TimestampedHostSample},
-    group::HostSampleDefinition,
+    group::{HostSampleDefinition, SAMPLE_BYTES_MAX},
     ids::{HostName, SampleName},
     outcome::Fault,
     replication::{ReplicationPosition, ReplicationStatus},
@@ -35,6 +36,7 @@ pub use expressions::output_scope;
 pub use postgresql::{
     PostgreSql,
     crashes::PgCrashHistory,
+    replayable_end,
     state::{AsynchronousOverride, LogicalDecoding, PgServerRole, PgServerState, ReplicationSlot, WalSender},
     stored_proof::{has_stored_proof, void_contradicted_proof, void_proof, voided_proof_time},
 };
@@ -69,7 +71,7 @@ pub trait Database: Debug + Send + Sync {
         false
     }
 
-    /// Returns what a primary's result says about its synchronous standbys. The engine reads it, so a change requires a
+    /// Returns what a result says about synchronous replication. The engine reads it, so a change requires a
     /// feature level.
     fn commit_evidence(&self, _data: &Value) -> Option<CommitEvidence> {
         None
@@ -102,6 +104,12 @@ pub fn last_primary_settings(samples: &GroupSamples) -> Option<Value> {
 }
 
 impl dyn Database {
+    pub fn shrink_if_too_large(&self, data: &mut Value) {
+        if data.to_string().len() > SAMPLE_BYTES_MAX {
+            self.shrink(data);
+        }
+    }
+
     /// Returns the status in one host's result. See [`ServerSample`] for the parameters.
     pub fn status(&self, host: &HostName, data: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
         Some(self.read(&ServerSample { host, data, primary, peers: &[], databases: &[] })?.status)
@@ -125,6 +133,8 @@ pub struct DatabaseRules {
     pub synchronous_blocks_commits: bool,
     /// [`Database::estimate_loss`] compares log positions. Otherwise the estimate is the standby's lag.
     pub estimates_loss: bool,
+    /// [`Database::shrink`] says in the result what it has left out, so a step may register such a result.
+    pub counts_omissions: bool,
     /// A result lists the replicated databases, so it can be compared with the group's `vars.databases`.
     pub lists_databases: bool,
     /// The group file defines the query and its meaning, so a result that cannot be used is a fault to report.
@@ -158,12 +168,12 @@ pub struct ServerReport {
     pub unprotected_commits: Option<UnprotectedCommits>,
     /// The server has stopped waiting for its synchronous standbys by itself.
     pub asynchronous_fallback: Option<String>,
-    /// This standby could not serve after its promotion, however well it replicates.
+    /// The promotion of this standby would fail or lose data, however well it replicates.
     pub cannot_take_over: Option<String>,
     /// How to replicate the objects that this standby lacks, if a rejoin would not copy them.
     pub missing_objects_remedy: Option<String>,
-    /// Describes a database that works on the primary, but would not on this standby. That prevents no failover.
-    pub unusable_database: Option<String>,
+    /// Why this standby would serve worse than the primary does. That prevents a switchover, but no failover.
+    pub drawback: Option<String>,
     /// The server could not serve as a standby after a switchover.
     pub cannot_follow: Option<String>,
     /// A standby keeps the server from truncating its transaction log.
@@ -209,7 +219,7 @@ pub struct FailoverSamples<'a> {
     pub now: Moment,
 }
 
-/// What a primary knows about the commits that were acknowledged.
+/// What a server knows about the commits that were acknowledged.
 #[derive(Debug, Default)]
 pub struct CommitEvidence {
     /// The position that a quorum of its synchronous standbys had replayed.
@@ -222,6 +232,19 @@ pub struct CommitEvidence {
     pub forked_from: Option<ReplicationPosition>,
     /// A subscription that confirms rows to its publisher before a standby has them.
     pub asynchronous_subscription: Option<String>,
+    /// The standbys that the primary has just seen alive.
+    pub confirming: BTreeSet<String>,
+    /// Set on a standby that keeps what it has confirmed through a power cut.
+    pub durable_log: Option<DurableLog>,
+}
+
+/// The log that a standby has on its disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DurableLog {
+    /// Stays the same when the server restarts, and changes when its data is restored from a backup.
+    pub identity: String,
+    /// Replay reaches this position without receiving more.
+    pub end: ReplicationPosition,
 }
 
 impl CommitEvidence {

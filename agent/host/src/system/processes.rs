@@ -286,10 +286,11 @@ fn read_all(pids: impl IntoIterator<Item = i32>, enter: PathAccessHook<'_>) -> i
 }
 
 /// Returns the processes that run one of these programs in this working directory, regardless of parent. This finds a
-/// server's children after the server has died.
+/// server's children after the server has died. With `only`, no other process is considered.
 pub async fn find_by_working_directory(
     directory: &Path,
     programs: &'static [&'static str],
+    only: Option<i32>,
 ) -> Result<Vec<ProcessInfo>, BlockingCallError> {
     let directory = directory.to_owned();
     let scan = move |call: &BlockingCallHandle| -> io::Result<Vec<ProcessInfo>> {
@@ -298,7 +299,8 @@ pub async fn find_by_working_directory(
         let runs = |process: &ProcessInfo| {
             process.executable().is_some_and(|path| programs.contains(&paths::last_component(path)))
         };
-        let found = read_all(table::pids()?.into_iter().filter(has_cwd), &|accessed_path| call.enter(accessed_path))?;
+        let pids = only.map_or_else(table::pids, |pid| Ok(vec![pid]))?;
+        let found = read_all(pids.into_iter().filter(has_cwd), &|accessed_path| call.enter(accessed_path))?;
         Ok(found.into_iter().filter(runs).collect())
     };
     scan_processes(scan).await

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{
     heartbeat::commit_heartbeat,
     replica::quorum::read_setting,
-    server::{FALLBACK_DATABASE, find_and_inspect, log_in, reserved_session::SessionReservation},
+    server::{FALLBACK_DATABASE, find_and_inspect_postmaster, log_in, reserved_session::SessionReservation},
 };
 use crate::{
     postgres::{PgSession, PgSocketLogin},
@@ -49,7 +49,7 @@ impl CommitTester {
     pub async fn connect(server: &PgServer, runner: &ActionRunner, timeout: Duration) -> Result<Self, Fault> {
         runner.policy.load().check_postgres(server.name())?;
         let context = runner.context(timeout);
-        let (server, status) = find_and_inspect(server, &context).await?;
+        let (server, status) = find_and_inspect_postmaster(server, &context).await?;
         // A commit can veto a failover, so it must not succeed while the postmaster hangs.
         let session = log_in(&server, &status, &context).await?;
         let is_fallback: bool =
@@ -73,7 +73,7 @@ impl CommitTester {
     /// it is in the fallback database.
     pub async fn may_stay_open(&self, runner: &ActionRunner, timeout: Duration) -> Result<bool, Fault> {
         let is_due = self.close_at.is_some_and(|at| Instant::now() >= at);
-        Ok(!is_due && self.server.inspect(runner.context(timeout).lookup_timeout()).await?.accepts_writes())
+        Ok(!is_due && self.server.inspect_postmaster(runner.context(timeout).lookup_timeout()).await?.accepts_writes())
     }
 
     pub async fn commit(&self) -> Result<TestCommit, Fault> {

@@ -32,7 +32,7 @@ pub async fn write_heartbeat(
     io_timeout: Duration,
 ) -> Result<(), String> {
     let server = LocalPgServer::find(server, io_timeout).await.map_err(|fault| fault.message)?;
-    let status = server.inspect(io_timeout).await.map_err(|fault| fault.message)?;
+    let status = server.inspect_postmaster(io_timeout).await.map_err(|fault| fault.message)?;
     if !status.accepts_writes() {
         return Err(format!("{} does not accept writes: {}", server.name, status.describe()));
     }

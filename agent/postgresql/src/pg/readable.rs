@@ -14,7 +14,7 @@ use super::server::{
     ConnectedServer, POLL_INTERVAL_MAX,
     conninfo::conninfo_value,
     databases::{DatabaseSurvey, SurveyDepth},
-    find_and_inspect,
+    find_and_inspect_postmaster,
     state::{read_replay_lsn, read_standby_state},
     upstream::UpstreamClient,
 };
@@ -43,7 +43,7 @@ async fn find_obstacle(
     context: &ActionContext,
 ) -> Result<Option<String>, Fault> {
     context.policy().check_postgres(location.name())?;
-    let (server, status) = find_and_inspect(location, context).await?;
+    let (server, status) = find_and_inspect_postmaster(location, context).await?;
     if !status.is_running_standby() {
         return Ok(Some("PostgreSQL is not running as a standby".to_owned()));
     }

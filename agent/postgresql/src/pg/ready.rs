@@ -10,12 +10,12 @@ use baton_model::{
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::checks::find_promotion_obstacles;
 use super::server::{
     ConnectedServer, POLL_INTERVAL_MAX,
     conflict::{CONFLICT_THRESHOLD, RecoveryConflict, current_conflict, lasting_conflict},
     conninfo::{application_name, standby_name},
     find_and_inspect,
-    obstacles::find_promotion_obstacles,
     proof::{NoDataLossProof, PromotionCandidate},
     slots,
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
@@ -80,7 +80,7 @@ async fn check_takeover_blockers(
         Some(_) => read_standby_state(session).await?,
         None => read_confirmed_standby_state(session).await?,
     };
-    let mut reasons = find_promotion_obstacles(&standby.server, session, context).await?;
+    let mut reasons = find_promotion_obstacles(&standby, ready.proof.is_some()).await?;
     if replication.is_paused {
         // The message advises resuming replay only if an operator paused it. If PostgreSQL paused replay itself,
         // resuming would shut the standby down or promote it.

@@ -127,7 +127,7 @@ fn replay_position(server: &LocalPgServer, status: &LocalPgServerStatus, replaye
 
 /// The standbys that stream from a primary. A name that two servers use identifies neither.
 fn streaming_standbys(senders: &[WalSenderState]) -> BTreeSet<String> {
-    let streaming = senders.iter().filter(|sender| sender.state == "streaming" && !sender.is_stalled);
+    let streaming = senders.iter().filter(|sender| sender.is_streaming_standby());
     streaming.filter(|sender| !is_name_shared(&sender.name, senders)).map(|sender| sender.name.clone()).collect()
 }
 

@@ -75,6 +75,16 @@ pub async fn find_and_inspect(
     Ok((server, status))
 }
 
+/// Like [`find_and_inspect`], with [`LocalPgServer::inspect_postmaster`].
+pub async fn find_and_inspect_postmaster(
+    location: &PgServer,
+    context: &ActionContext,
+) -> Result<(LocalPgServer, LocalPgServerStatus), Fault> {
+    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
+    let status = server.inspect_postmaster(context.lookup_timeout()).await?;
+    Ok((server, status))
+}
+
 /// Opens a superuser session over the server's Unix socket. If that socket is missing and the login fails, borrows the
 /// reserved session.
 ///

@@ -24,8 +24,8 @@ use super::{
     check_unreplicated::take_inventory,
     checkpoint::{checkpoint_timeout, checkpoint_until_quick},
     server::{
-        POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, slots::may_have_slots,
-        wal_end::read_wal_end, wal_end_json,
+        POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, find_and_inspect_postmaster, open_session,
+        slots::may_have_slots, wal_end::read_wal_end, wal_end_json,
     },
 };
 use crate::{
@@ -234,12 +234,12 @@ pub(super) fn note_forced_shutdown(summary: String, stuck_session: Option<String
     }
 }
 
-/// Like [`find_and_inspect`], but falls back on [`damaged::find_running`].
+/// Like [`find_and_inspect_postmaster`], but falls back on [`damaged::find_running`].
 pub(super) async fn find_even_if_damaged(
     location: &PgServer,
     context: &ActionContext,
 ) -> Result<(LocalPgServer, LocalPgServerStatus), Fault> {
-    match find_and_inspect(location, context).await {
+    match find_and_inspect_postmaster(location, context).await {
         Ok(seen) => Ok(seen),
         Err(fault) => damaged::find_running(location, &fault, context.lookup_timeout()).await.ok_or(fault),
     }
@@ -454,7 +454,10 @@ impl WalSenderTracker {
 /// its children running briefly.
 pub async fn kill(location: &PgServer, context: &ActionContext) -> Result<String, Fault> {
     context.policy().check_postgres(location.name())?;
-    let (server, status) = find_even_if_damaged(location, context).await?;
+    let (server, status) = match find_and_inspect(location, context).await {
+        Ok(seen) => seen,
+        Err(fault) => damaged::find_running(location, &fault, context.lookup_timeout()).await.ok_or(fault)?,
+    };
     kill_primary(&server, &status, context).await
 }
 

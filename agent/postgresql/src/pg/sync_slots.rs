@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use crate::PostgreSql;
 
+mod packing;
 mod primary;
 mod server;
 mod standby;

@@ -187,7 +187,7 @@ impl HostAction<PostgreSql> for PgSynchronousParams {
                 let remedy = "Set synchronous_commit = on, reload the configuration, then retry the step.";
                 return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy).into());
             }
-            primary.make_subscriptions_synchronous().await?;
+            primary.make_subscriptions_synchronous().await;
             for row in session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await.map_err(Fault::from)? {
                 context.output().line(format!(
                     "commits by {} bypass synchronous replication (synchronous_commit override)",
@@ -259,6 +259,7 @@ mod tests {
             flushed: Lsn(1),
             replayed: Lsn(1),
             is_stalled: false,
+            is_logical: false,
         }
     }
 

@@ -39,7 +39,7 @@ pub async fn find_running(
         return None;
     }
     let server = LocalPgServer::find_directory(server, io_timeout).await.ok()?;
-    let status = server.read_snapshot(read_control, io_timeout).await.ok()?;
+    let status = server.read_snapshot(read_control, super::ProcessListing::All, io_timeout).await.ok()?;
     (!status.processes.is_empty()).then_some((server, status))
 }
 

@@ -1,7 +1,8 @@
 //! Identifies one start of a server. After another start, its data may have been replaced by an older copy.
 
-use std::fs;
+use std::{fs, time::UNIX_EPOCH};
 
+use baton_agent_host::system::file_identity;
 use baton_model::outcome::Fault;
 use baton_platform::os;
 
@@ -21,6 +22,14 @@ impl LocalPgServer {
         // Without a readable file, the coordinators see a restart and do not rely on the server.
         let continued = fs::read_to_string(self.data.join(CONTINUED_FILE)).unwrap_or_default();
         Some(continued.strip_prefix(&format!("{own} ")).map_or(own, str::to_owned))
+    }
+
+    /// Identifies this copy of the data across restarts. PostgreSQL overwrites `pg_control` in place, and a restore from
+    /// a backup creates it anew. A new file may reuse the inode, so its time of creation is needed too.
+    pub fn data_identity(&self) -> Option<String> {
+        let control = fs::metadata(self.data.join("global/pg_control")).ok()?;
+        let created = control.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
+        Some(format!("{}/{}", file_identity::of(&control), created.as_nanos()))
     }
 
     /// Keeps the incarnation across a restart that a single action has performed without touching the data.

@@ -159,7 +159,7 @@ async fn postgres_process_is_found_under_each_known_executable_name() {
         let copied = Command::new("cp").arg("/bin/sleep").arg(&program).status().expect("it starts");
         assert!(copied.success(), "{copied:?}");
         let mut server = Command::new(&program).arg("600").current_dir(&directory).spawn().expect("it starts");
-        let found = processes::find_by_working_directory(&directory, &SERVER_PROGRAM_NAMES).await;
+        let found = processes::find_by_working_directory(&directory, &SERVER_PROGRAM_NAMES, None).await;
         server.kill().expect("the process is still running");
         server.wait().expect("the process exits");
         assert_eq!(found.expect("the process table is readable").len(), usize::from(is_server), "{name}");

@@ -50,6 +50,9 @@ pub(super) fn record(
     let counts_senders = level.has(GatedClusterFeature::StandbyIdentityChecks);
     crate::progress::weaken_contradicted_set(group, host, sampled, counts_senders);
     crate::progress::clear_disproved_divergence(group, host, sampled);
+    if level.has(GatedClusterFeature::StandbyData) {
+        crate::progress::track_standby_log(group, host, sampled);
+    }
     if level.has(GatedClusterFeature::ReplicationProgress) {
         let counts_subscriptions = level.has(GatedClusterFeature::DiscardPermits);
         let mut voided = false;

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use baton_model::{
     assignment::AgentIntervention,
     author::ChangeAuthor,
-    ids::{HostName, RunId},
+    ids::{GroupName, HostName, RunId},
+    outcome::Fault,
     time::{Moment, TimeSpan},
 };
 use schemars::JsonSchema;
@@ -50,6 +51,22 @@ impl AutomaticFailoverState {
             self.judged.pop_front();
         }
         self.judged.push_back(FailoverDecision { at, what });
+    }
+}
+
+impl super::Group {
+    /// Returns the refusal of an automatic failover during the cooldown.
+    pub fn cooldown_refusal(&self, name: &GroupName, now: Moment) -> Option<Fault> {
+        let cooldown = self.definition.automatic.as_ref()?.cooldown;
+        let since = TimeSpan(cooldown.0 - self.automatic.remaining_cooldown(cooldown, now)?.0);
+        let message = format!(
+            "automatic failover of {name} is in its cooldown of {cooldown}: the last automatic run started {since} ago."
+        );
+        Some(Fault::new(
+            btn::AUTOMATIC_COOLDOWN,
+            message,
+            "Wait until the cooldown ends, or start the runbook manually.",
+        ))
     }
 }
 

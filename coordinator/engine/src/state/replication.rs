@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     data_loss::{GroupSamples, HostSamples},
-    database::CommitEvidence,
+    database::{CommitEvidence, DurableLog},
     group::{FencingMode, SynchronousSettings, SynchronousSite},
     ids::{HostName, MemberName, SiteName},
     replication::{CommitQuorum, ReplicaState, ReplicationPosition},
@@ -95,9 +95,19 @@ pub struct ReplicationState {
     /// The hosts that cannot follow the primary without discarding WAL that no permit covers. Since feature level 10.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub refused_discards: BTreeSet<HostName>,
+    /// The durable log of each synchronous standby, when it was last sampled. Since feature level 10.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub trusted_logs: BTreeMap<HostName, TrustedLog>,
     /// The lease holders that may extend their own lease in failsafe mode.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failsafe: BTreeMap<HostName, super::FailsafeStandbys>,
+}
+
+/// A standby's log, in an incarnation that the synchronous standby set trusted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TrustedLog {
+    pub incarnation: String,
+    pub log: DurableLog,
 }
 
 impl ReplicationState {
@@ -125,6 +135,15 @@ impl ReplicationState {
         let is_wanted = |host: &HostName| rule.is_at_wanted_site(primary, host) && !self.reserves.contains(host);
         if standbys.keys().filter(|host| is_wanted(host)).count() >= usize::from(self.count(rule)) {
             standbys.retain(|host, _| is_wanted(host));
+        }
+
+        // Without its agent, a standby can prove nothing in a failover. As the last one, it still keeps the commits.
+        if level.has(GatedClusterFeature::StandbyData) && standbys.is_empty() {
+            let silent = rule.hosts.iter().filter(|(member, host)| {
+                let is_candidate = is_usable(member) && rule.synchronous.is_candidate(member);
+                is_candidate && !replicas.contains_key(*host) && downstreams.contains(host.as_str())
+            });
+            standbys.extend(silent.filter_map(|(_, host)| Some((host.clone(), self.set.standbys.get(host)?.clone()))));
         }
 
         // Below the minimum, commits block. A standby that can confirm them then counts, even if its agent is silent or
@@ -208,8 +227,8 @@ impl super::Group {
 pub struct SynchronousSet {
     /// With 0, only the primary is known to have every commit.
     pub required_acks: u8,
-    /// Each standby with the incarnation in which it joined the set, if that is known. In another incarnation it may
-    /// have lost commits that it confirmed.
+    /// Each standby with the incarnation that is trusted, if that is known. In another incarnation it may have lost
+    /// commits that it confirmed, until a sample shows that its log is whole.
     pub standbys: BTreeMap<HostName, Option<String>>,
     pub baseline: Option<ReplicationPosition>,
     /// Whether a change has started and has not been reported. The set then holds for the old and the new setting.
@@ -235,7 +254,7 @@ impl SynchronousSet {
         self.is_changing = true;
     }
 
-    /// Whether `host` is in the set and has not been restarted since it joined.
+    /// Whether `host` is in the set, in its trusted incarnation.
     pub fn trusts(&self, host: &HostName, state: &ReplicaState) -> bool {
         state.incarnation.is_some() && self.standbys.get(host) == Some(&state.incarnation)
     }

@@ -117,7 +117,7 @@ fn automatic_failover_is_canceled_when_triggering_failure_clears() {
 }
 
 #[test]
-fn automatic_failover_repeats_only_after_rearm_and_cooldown() {
+fn automatic_failover_repeats_only_after_rearm() {
     let mut fixture = with_automatic_failover();
     let run = trigger(&mut fixture);
     confirm(&mut fixture, &run);
@@ -129,8 +129,11 @@ fn automatic_failover_repeats_only_after_rearm_and_cooldown() {
     assert_eq!(code(&fixture.propose_as(operator("anna"), "", None, no_reason)), "BTN-0122");
     fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm });
     assert!(!is_locked_out(&fixture));
-    assert_eq!(code(&trigger_as(&mut fixture, coordinator())), "BTN-0184");
-    fixture.advance_clock(300);
+    let refusal = fixture.state.groups[&group()].cooldown_refusal(&group(), fixture.now);
+    assert_eq!(refusal.map(|fault| fault.code).as_deref(), Some("BTN-0184"), "the leader decides whether it applies");
+    let mut earlier_release = fixture.clone();
+    earlier_release.state.level = baton_engine::level::FeatureLevel(9);
+    assert_eq!(code(&trigger_as(&mut earlier_release, coordinator())), "BTN-0184");
     let run = trigger(&mut fixture);
     assert_eq!(fixture.run(&run).phase, RunPhase::Checking);
 }

@@ -80,6 +80,20 @@ fn assess_with_limit(
 }
 
 #[test]
+fn only_a_failing_promotion_is_a_problem_of_the_standby() {
+    let primary = json!({ "role": "primary", "system": "7", "timeline": 1, "synchronous": "" });
+    let standby = json!({ "role": "standby", "system": "7", "timeline": 1, "synchronous": "", "upstream": "pg1:5432" });
+    for (findings, expected) in [
+        (json!({ "drawbacks": ["all connection slots are in use"] }), (None, true, 0)),
+        (json!({ "cannot_take_over": "its tablespace is missing" }), (Some(StandbyProblem::Broken), false, 0)),
+        (json!({ "not_checked": { "frozen disks": "it timed out" } }), (None, false, 1)),
+    ] {
+        let member = assess_standby(&PostgreSql, [&primary, &standby], &[(1, json!({}), findings)]);
+        assert_eq!((member.problem, member.would_serve_worse(), member.status.warnings.len()), expected, "{member:?}");
+    }
+}
+
+#[test]
 fn standby_that_ignores_virtual_ip_only_prevents_switchover() {
     let primary = json!({ "role": "primary", "system": "7", "timeline": 1, "synchronous": "" });
     let standby = json!({ "role": "standby", "system": "7", "timeline": 1, "synchronous": "", "upstream": "pg1:5432" });
@@ -93,7 +107,7 @@ fn standby_that_ignores_virtual_ip_only_prevents_switchover() {
         let round = (1, json!({ "listens_at": of_primary }), json!({ "listens_at": of_standby }));
         let member = assess_standby(&PostgreSql, [&primary, &standby], &[round]);
         assert_eq!(member.problem, None);
-        assert_eq!((member.has_unusable_database(), member.status.database_problems.len()), expected, "{member:?}");
+        assert_eq!((member.would_serve_worse(), member.status.database_problems.len()), expected, "{member:?}");
     }
 }
 
@@ -109,7 +123,7 @@ fn standby_with_unbound_address_only_prevents_switchover() {
         let round = (1, json!({ "unbound_addresses": of_primary }), json!({ "unbound_addresses": of_standby }));
         let member = assess_standby(&PostgreSql, [&primary, &standby], &[round]);
         assert_eq!(member.problem, None);
-        assert_eq!((member.has_unusable_database(), member.status.database_problems.len()), expected, "{member:?}");
+        assert_eq!((member.would_serve_worse(), member.status.database_problems.len()), expected, "{member:?}");
     }
 }
 

@@ -45,8 +45,8 @@ impl SuspectedFailure {
         let hosts = hosts_of_components(&monitored.group, target);
         let failing = failing_on_target(&self.input(monitored), &self.reports, &hosts);
         let standby_problem = standby.and_then(|own| {
-            let is_lagging = own.problem == Some(StandbyProblem::Lagging);
-            own.status.database_problems.first().or(is_lagging.then_some(&own.status.reason)).cloned()
+            let is_worse = own.problem == Some(StandbyProblem::Lagging) || own.would_serve_worse();
+            own.status.database_problems.first().or(is_worse.then_some(&own.status.reason)).cloned()
         });
 
         let reason = failing.first().map(|component| format!("the probe of {component} fails")).or(standby_problem)?;

@@ -13,7 +13,7 @@ use baton_engine::{
 use baton_model::{
     assignment::ComponentHealth,
     data_loss::GroupSamples,
-    database::PgServerState,
+    database::{CommitEvidence, PgServerState},
     expression::ExpressionScope,
     group::RepairRateLimit,
     group::{FailoverCondition, FailoverPolicy, Group},
@@ -22,11 +22,13 @@ use baton_model::{
     replication::{MemberReplicationStatus, ReplicaState, ReplicationRole, ReplicationState, StandbyProblem},
     time::{Moment, TimeSpan},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
-    admission::permanent_slots::latest_slots, admission::unattended_promotion::latest_replicas,
-    agents::sessions::AgentSessionRegistry, monitoring::sampler::HostStatusSampler,
+    admission::permanent_slots::latest_slots,
+    admission::unattended_promotion::latest_replicas,
+    agents::{sessions::AgentSessionRegistry, silence},
+    monitoring::sampler::HostStatusSampler,
     peers::reachability::ReachabilitySnapshot,
 };
 
@@ -237,7 +239,7 @@ impl<'a> GroupObservations<'a> {
     fn is_replicating(&self, member: &MemberName) -> Option<bool> {
         let standby = self.replication.get(member).filter(|_| *member != self.group.primary && self.is_primary_up())?;
         if !self.is_reachable(member)? {
-            return Some(false);
+            return Some(self.streams_without_agent(member));
         }
         // A delayed standby connects only once it has replayed the WAL that it has.
         let is_replaying = self.replicas.get(&standby.host).is_some_and(|own| own.is_delayed && !own.is_starved);
@@ -249,6 +251,22 @@ impl<'a> GroupObservations<'a> {
                 Some(standby.status.role == ReplicationRole::Standby && state == ReplicationState::Replicating)
             }
         }
+    }
+
+    /// Whether a standby's agent is unreachable, but the primary sees its server alive.
+    fn streams_without_agent(&self, member: &MemberName) -> bool {
+        let (Some(standby), Some(primary)) = (self.replication.get(member), self.primary_sample()) else {
+            return false;
+        };
+        // Another host of the member may be the unreachable one.
+        self.is_reachable(member) == Some(false)
+            && !silence::is_responsive(self.group, self.sessions, &standby.host)
+            && CommitEvidence::of(primary).confirming.contains(standby.host.as_str())
+    }
+
+    fn primary_sample(&self) -> Option<&Value> {
+        let primary = self.replication.get(&self.group.primary)?;
+        Some(&self.samples.get(&primary.sample)?.get(&primary.host)?.latest.data)
     }
 
     /// Whether the standby has responded or connected recently, and its upstream still streams to it. A sample that
@@ -283,8 +301,8 @@ impl<'a> GroupObservations<'a> {
         if permanent.is_empty() || *member == group.primary || group.standings.contains_key(member) {
             return Some(false);
         }
-        let standby =
-            latest_slots(group, member, &self.samples).filter(|_| self.is_replicating(member) == Some(true))?;
+        let is_ready = self.is_reachable(member)? && self.is_replicating(member)?;
+        let standby = latest_slots(group, member, &self.samples).filter(|_| is_ready)?;
         let repair = state::RepairTarget { name: SLOTS_REPAIR.parse().ok()?, member: member.clone() };
         let last_start = group.repair_history(&repair).and_then(|history| history.starts.back().copied());
         // Only a repair with a rate limit has start times. Any other would run continuously on a busy server.
@@ -298,12 +316,17 @@ impl<'a> GroupObservations<'a> {
     fn set_needs_update(&self, level: FeatureLevel) -> Option<bool> {
         let (group, rule) = (self.group, self.group.definition.replication.as_ref()?);
         let is_usable = |member: &MemberName| !group.standings.contains_key(member);
-        // A standby that does not answer is detached first, so that the repair does not wait for it.
-        let has_answered = |(member, host)| !is_usable(member) || self.replicas.contains_key::<HostName>(host);
+        // A standby that does not answer is detached first, so that the repair does not wait for it. The repair skips an
+        // unreachable one.
+        let mut replicas = self.replicas.clone();
+        replicas.retain(|host, _| self.definition.member_of(host).is_none_or(|own| !self.streams_without_agent(own)));
+        let has_answered = |(member, host)| {
+            !is_usable(member) || replicas.contains_key::<HostName>(host) || self.streams_without_agent(member)
+        };
         if !self.is_primary_up() || !rule.hosts.iter().all(has_answered) {
             return None;
         }
-        let desired = group.replication.desired_set(rule, &group.primary, is_usable, &self.replicas, level)?;
+        let desired = group.replication.desired_set(rule, &group.primary, is_usable, &replicas, level)?;
         let (set, setting) = (&group.replication.set, &self.replicas.get(rule.hosts.get(&group.primary)?)?.quorum);
         let is_recorded = (set.required_acks, &set.standbys) == (desired.required_acks, &desired.standbys);
         // A rejoin must not be preempted for the change that it is making itself.
@@ -315,9 +338,6 @@ impl<'a> GroupObservations<'a> {
     }
 
     fn subscriptions_need_update(&self) -> bool {
-        let primary = self.replication.get(&self.group.primary);
-        let sampled = primary.and_then(|primary| self.samples.get(&primary.sample)?.get(&primary.host));
-        let state = sampled.and_then(|sampled| PgServerState::parse(&sampled.latest.data));
-        state.is_some_and(|state| state.subscriptions_need_update)
+        self.primary_sample().and_then(PgServerState::parse).is_some_and(|state| state.subscriptions_need_update)
     }
 }

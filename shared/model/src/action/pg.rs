@@ -167,6 +167,8 @@ params! {
     /// - `settings`: the values of the settings that should be equal on all servers.
     /// - `client_rules`: the line numbers of up to 200 `pg_hba.conf` rules for clients, by digest.
     /// - `archive_failure`: why a primary's WAL is not being archived.
+    /// - `not_checked`: the [checks](../checks.md) that have failed, each with the reason.
+    /// - `omitted_slots`, `omitted_standbys`: how many entries did not fit into the result, if any.
     /// - `taken_ms`: the time of the response.
     /// - `last_commit_ms`: the time of the last commit that the standby has replayed since it started.
     PgStateParams {

@@ -329,12 +329,12 @@ fn oversized_replication_sample_keeps_only_local_replica_rows() {
     };
     let limited = |mut own: Vec<Value>, others: usize| {
         own.extend(rows(others, false));
-        limit_sample_size(json!({ "role": "PRIMARY", "databases": own }))
+        let mut data = json!({ "role": "PRIMARY", "databases": own });
+        <dyn crate::database::Database>::shrink_if_too_large(&crate::database::AvailabilityGroup, &mut data);
+        data["databases"].as_array().expect("rows").len()
     };
-    let row_count = |data: Result<Value, usize>| data.map(|data| data["databases"].as_array().expect("rows").len());
-    assert_eq!(row_count(limited(rows(20, true), 20)), Ok(40));
-    assert_eq!(row_count(limited(rows(30, true), 60)), Ok(30));
-    assert!(row_count(limited(rows(90, true), 0)).is_err_and(|bytes| bytes > 16 * 1024));
+    assert_eq!(limited(rows(20, true), 20), 40);
+    assert_eq!(limited(rows(30, true), 60), 30);
 }
 
 #[test]

@@ -138,8 +138,8 @@ fn report_replica(own: &MySqlState, primary: Option<&MySqlState>, mut status: Re
         ));
     }
 
-    let unusable_database = primary.and_then(|primary| describe_missing_objects(own, primary));
-    status.database_problems.extend(unusable_database.clone());
+    let drawback = primary.and_then(|primary| describe_missing_objects(own, primary));
+    status.database_problems.extend(drawback.clone());
     if state != ReplicationState::Broken {
         status.database_problems.extend(primary.and_then(|primary| describe_late_commits(own, primary)));
     }
@@ -153,7 +153,7 @@ fn report_replica(own: &MySqlState, primary: Option<&MySqlState>, mut status: Re
         lag: channel.and_then(|channel| channel.lag_seconds).map(TimeSpan::from_secs),
         ..status
     };
-    ServerReport { status, unusable_database, ..ServerReport::default() }
+    ServerReport { status, drawback, ..ServerReport::default() }
 }
 
 /// Without `gtid_strict_mode`, replication continues past a commit on a former primary, and its position then hides it.

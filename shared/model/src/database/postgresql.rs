@@ -5,7 +5,7 @@ use std::{
     net::IpAddr,
 };
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     CommitEvidence, Database, DatabaseRules, FailoverSamples, RecentCrashes, ServerListeners, ServerReport,
@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     data_loss::{DataLossEstimate, TimestampedHostSample},
+    group::SAMPLE_BYTES_MAX,
     ids::HostName,
     outcome::Fault,
     replication::{
@@ -24,6 +25,7 @@ use crate::{
 
 pub(super) mod crashes;
 mod loss;
+mod shrink;
 pub(super) mod state;
 pub(super) mod stored_proof;
 
@@ -46,6 +48,7 @@ impl Database for PostgreSql {
             delay_blocks_promotion: true,
             synchronous_blocks_commits: true,
             estimates_loss: true,
+            counts_omissions: true,
             ..DatabaseRules::default()
         }
     }
@@ -63,7 +66,7 @@ impl Database for PostgreSql {
         });
         Some(ServerReport {
             asynchronous_fallback: None,
-            unusable_database: unbound.or(unusable_database),
+            drawback: server.drawbacks.first().cloned().or(unbound).or(unusable_database),
             status: status(sample.host, &server, primary.as_ref()),
             has_diverged: primary
                 .is_some_and(|primary| server.system != primary.system || server.timeline > primary.timeline),
@@ -109,8 +112,25 @@ impl Database for PostgreSql {
         let potential = primary.standbys.iter().filter(|sender| sender.sync == "potential");
         let potential = potential.map(|sender| sender.name.clone()).collect();
         let confirmed = confirmed_position(&primary);
-        let PgServerState { forked_from, asynchronous_subscription, .. } = primary;
-        Some(CommitEvidence { confirmed, has_shared_name, potential, forked_from, asynchronous_subscription })
+        let confirming = primary.standbys.iter().filter(|sender| sender.is_confirming && !sender.name_is_shared);
+        let confirming = confirming.map(|sender| sender.name.clone()).collect();
+        let PgServerState { forked_from, asynchronous_subscription, durable_log, .. } = primary;
+        Some(CommitEvidence {
+            confirmed,
+            has_shared_name,
+            potential,
+            forked_from,
+            asynchronous_subscription,
+            confirming,
+            durable_log,
+        })
+    }
+
+    fn shrink(&self, data: &mut Value) {
+        if let Some(mut state) = PgServerState::parse(data) {
+            state.shrink_until(|state| json!(state).to_string().len() <= SAMPLE_BYTES_MAX);
+            *data = json!(state);
+        }
     }
 
     fn crashes(&self, sample: &TimestampedHostSample) -> Option<RecentCrashes> {
@@ -122,6 +142,11 @@ impl Database for PostgreSql {
             return;
         };
         let previous = previous.and_then(PgServerState::parse);
+        // The subscription voids a proof, so it must not be forgotten.
+        if let Some(previous) = previous.as_ref().filter(|_| primary.subscriptions_unknown) {
+            data["asynchronous_subscription"] = json!(previous.asynchronous_subscription);
+        }
+
         let previous = previous.filter(|old| old.system == primary.system && old.timeline == primary.timeline);
         let highest = |name: &str| {
             let earlier = previous.as_ref().and_then(|previous| previous.confirmed.get(name).copied());
@@ -132,12 +157,12 @@ impl Database for PostgreSql {
         let confirmed: BTreeMap<String, u64> =
             primary.synchronous_standbys().1.into_iter().filter_map(highest).collect();
         if !confirmed.is_empty() {
-            data["confirmed"] = serde_json::json!(confirmed);
+            data["confirmed"] = json!(confirmed);
         }
 
         if let Some(earlier) = previous.and_then(|previous| previous.crash_history) {
             let history = primary.crash_history.map_or(earlier, |sampled| earlier.advance(sampled));
-            data["crash_history"] = serde_json::json!(history);
+            data["crash_history"] = json!(history);
         }
     }
 }
@@ -175,7 +200,14 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
     });
     status.warnings = logical_slots
         .chain(unused_slot_warnings(host, server))
+        .chain(
+            (server.omitted_slots > 0).then(|| format!("{host} has {} more replication slots", server.omitted_slots)),
+        )
         .chain(setting_warnings(host, server, primary))
+        .chain(server.warnings.iter().map(|warning| format!("on {host}, {warning}")))
+        .chain(
+            server.not_checked.iter().map(|(subject, reason)| format!("not checked on {host}: {subject} ({reason})")),
+        )
         .collect();
     status.database_problems =
         server.database_problems.iter().map(|(problem, name)| format!("database {name} {problem}")).collect();
@@ -233,25 +265,22 @@ fn setting_warnings(host: &HostName, server: &PgServerState, primary: Option<&Pg
     let unloadable = unloadable.filter(|_| server.role == PgServerRole::Primary);
     let unstartable =
         server.start_error.as_ref().map(|error| format!("PostgreSQL on {host} would not start again: {error}"));
-    let lockout = server.agent_lockout.as_ref().map(|reason| format!("on {host}, {reason}"));
-    [unloadable, unstartable, lockout, pending, outdated]
-        .into_iter()
-        .flatten()
-        .chain(different)
-        .chain(missing)
-        .collect()
+    [unloadable, unstartable, pending, outdated].into_iter().flatten().chain(different).chain(missing).collect()
 }
 
 fn positions(wal: Option<u64>) -> BTreeMap<String, u64> {
     wal.map(|wal| ("wal".to_owned(), wal)).into_iter().collect()
 }
 
+/// Returns a position that replay reaches once the WAL up to `flushed` has arrived.
+pub fn replayable_end(flushed: u64) -> u64 {
+    if flushed.is_multiple_of(WAL_PAGE_BYTES) { flushed.saturating_sub(PARTIAL_RECORD_BYTES) } else { flushed }
+}
+
 fn primary_status(server: &PgServerState) -> ReplicationStatus {
-    let replayable =
-        |wal: u64| if wal.is_multiple_of(WAL_PAGE_BYTES) { wal.saturating_sub(PARTIAL_RECORD_BYTES) } else { wal };
     ReplicationStatus {
         role: ReplicationRole::Primary,
-        positions: positions(server.wal.map(replayable)),
+        positions: positions(server.wal.map(replayable_end)),
         unusable_data: server.unusable_data.clone(),
         ..ReplicationStatus::default()
     }
@@ -404,6 +433,16 @@ mod tests {
             json!({ "role": "primary", "system": "7", "timeline": 2, "synchronous": setting, "taken_ms": 20 });
         changes.as_object().expect("fields").iter().for_each(|(key, value)| data[key] = value.clone());
         data
+    }
+
+    #[test]
+    fn unchecked_subscription_keeps_voiding_the_proof() {
+        let previous = primary("pg2", json!({ "asynchronous_subscription": "feed in shop" }));
+        for is_unknown in [true, false] {
+            let mut data = primary("pg2", json!({ "subscriptions_unknown": is_unknown }));
+            PostgreSql.carry_over(&mut data, Some(&previous));
+            assert_eq!(CommitEvidence::of(&data).asynchronous_subscription.is_some(), is_unknown);
+        }
     }
 
     #[test]

@@ -23,12 +23,12 @@ impl Database for Reported {
     fn read(&self, sample: &ServerSample<'_>) -> Option<ServerReport> {
         let mut status = parse_status(sample.data)?;
         let primary = sample.primary.and_then(parse_status).filter(|_| status.role == ReplicationRole::Standby);
-        let unusable_database = primary.and_then(|primary| describe_schema_difference(&status, &primary));
-        status.database_problems.extend(unusable_database.clone());
+        let drawback = primary.and_then(|primary| describe_schema_difference(&status, &primary));
+        status.database_problems.extend(drawback.clone());
         status.definitions = None;
 
         let cannot_commit = sample.data["cannot_commit"].as_str().map(str::to_owned);
-        Some(ServerReport { status, cannot_commit, unusable_database, ..ServerReport::default() })
+        Some(ServerReport { status, cannot_commit, drawback, ..ServerReport::default() })
     }
 }
 
@@ -104,7 +104,7 @@ mod tests {
             let sample = ServerSample { host: &host, data: &data, primary: Some(&primary), peers: &[], databases: &[] };
             let report = Reported { identifies_primary: false }.read(&sample).expect("a report");
 
-            let reason = report.unusable_database.as_deref();
+            let reason = report.drawback.as_deref();
             assert_eq!(reason.is_some(), expected.is_some(), "{report:?}");
             assert!(reason.unwrap_or_default().contains(expected.unwrap_or_default()), "{report:?}");
             assert!(report.status.not_replicated.is_empty(), "it must not block a failover: {report:?}");

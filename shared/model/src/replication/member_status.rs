@@ -57,8 +57,8 @@ pub enum StandbyProblem {
 }
 
 impl MemberReplicationStatus {
-    /// Whether the standby replicates well, but cannot run one of the databases. It is still better than an outage.
-    pub fn has_unusable_database(&self) -> bool {
+    /// Whether the standby replicates well, but would serve worse than the primary. It is still better than an outage.
+    pub fn would_serve_worse(&self) -> bool {
         self.problem.is_none() && self.assessment == Some(StandbyPromotionReadiness::NotReady)
     }
 }

@@ -58,13 +58,14 @@ pub struct SlotsSample {
     name: Option<String>,
     delay_ms: u64,
     standbys: Vec<WalSender>,
+    omitted_slots: usize,
 }
 
 impl SlotsSample {
     /// Returns `None` if the server is down.
     pub fn from_result(data: &Value) -> Option<Self> {
-        let PgServerState { wal, slots, name, delay_ms, standbys, .. } = PgServerState::parse(data)?;
-        Some(Self { wal: wal?, slots, name, delay_ms: delay_ms.unwrap_or(0), standbys })
+        let PgServerState { wal, slots, name, delay_ms, standbys, omitted_slots, .. } = PgServerState::parse(data)?;
+        Some(Self { wal: wal?, slots, name, delay_ms: delay_ms.unwrap_or(0), standbys, omitted_slots })
     }
 
     fn usable(&self, name: &str) -> Option<&ReplicationSlot> {
@@ -110,7 +111,10 @@ pub fn needs_sync(permanent: &[String], primary: &SlotsSample, standby: &SlotsSa
     let is_managed = |slot: &ReplicationSlot| slot.name.starts_with(MANAGED_PREFIX);
     let is_abandoned =
         |slot: &ReplicationSlot| is_managed(slot) && (slot.is_lost() || slot.keeps >= LAG_BYTES_MAX as i64);
+    // Until the primary has recorded a slot as permanent, its sample may leave that slot out.
+    let may_be_omitted = |name: &String| primary.omitted_slots > 0 && primary.slots.iter().all(|own| own.name != *name);
     if primary.slots.iter().chain(&standby.slots).any(is_list_changed)
+        || permanent.iter().any(may_be_omitted)
         || primary.slots.iter().filter(is_unused).any(is_abandoned)
     {
         return true;

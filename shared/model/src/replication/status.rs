@@ -36,6 +36,9 @@ pub struct ReplicationStatus {
     pub lag: Option<TimeSpan>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_bytes: Option<u64>,
+    /// How long a standby needs to replay what it lacks, at its recent rate. The leader sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replay_time: Option<TimeSpan>,
     /// The database server's own alert threshold for `lag`. A `max_lag` setting in the group file takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lag: Option<TimeSpan>,

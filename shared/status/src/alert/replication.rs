@@ -112,7 +112,11 @@ fn unready_standbys(group: &GroupView) -> impl Iterator<Item = (&MemberView, &Me
     // An intentionally delayed standby raises no alert, unless no other standby could take over.
     let is_delayed = |standby: &MemberReplicationStatus| standby.problem == Some(StandbyProblem::Delayed);
     let all_delayed = standbys().all(|(_, standby)| is_delayed(standby));
-    standbys().filter(move |(_, standby)| standby.problem.is_some() && (all_delayed || !is_delayed(standby)))
+    standbys().filter(move |(_, standby)| match standby.problem {
+        Some(_) => all_delayed || !is_delayed(standby),
+        // A problem with a database has its own alert.
+        None => standby.would_serve_worse() && standby.status.database_problems.is_empty(),
+    })
 }
 
 /// Detached and lost members count here too, because SQL Server keeps the log for them all the same.

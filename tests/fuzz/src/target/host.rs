@@ -14,7 +14,8 @@ use baton_agent_files::{escapes, properties::PropertiesDocument, structured::Str
 use baton_agent_sqlserver::chain::SqlServerLsn;
 use baton_model::{
     action::Action,
-    data_loss::{DataLossEstimate, FailoverHosts, GroupSamples, HostSamples, TimestampedHostSample, limit_sample_size},
+    data_loss::{DataLossEstimate, FailoverHosts, GroupSamples, HostSamples, TimestampedHostSample},
+    database::{AvailabilityGroup, Database, PostgreSql},
     parse::parse_runbook,
     time::Moment,
 };
@@ -193,7 +194,13 @@ fn samples() -> Vec<Vec<u8>> {
 
 fn sample(case: &[u8]) -> u64 {
     let Ok(both) = serde_json::from_slice::<Value>(case) else { return 0 };
-    let [Ok(old), Ok(new)] = ["old", "new"].map(|side| limit_sample_size(both[side].clone())) else { return 1 };
+    let [old, new] = ["old", "new"].map(|side| {
+        let mut data = both[side].clone();
+        for database in [&PostgreSql as &dyn Database, &AvailabilityGroup] {
+            database.shrink_if_too_large(&mut data);
+        }
+        data
+    });
     let sampled = |observed_ms: u64, data: Value| TimestampedHostSample::new(Moment(observed_ms), data);
     let mut old = HostSamples::new(sampled(1_790_000_000_000, old));
     old.update(sampled(1_790_000_001_000, json!({ "role": "RESOLVING" })));

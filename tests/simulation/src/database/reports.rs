@@ -60,6 +60,7 @@ impl ModelServers {
             replayed: self.servers[&name].offset(),
             name_is_shared: false,
             is_stalled: false,
+            is_confirming: true,
             name,
         };
 

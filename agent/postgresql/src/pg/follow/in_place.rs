@@ -67,7 +67,7 @@ pub(super) async fn find_empty_server(
     let server = find_server(params, context).await.unwrap_or(server);
     let obstacle = if server.owner == "root" {
         "it belongs to root, as does a mount point whose volume is not mounted"
-    } else if !processes::find_by_working_directory(&server.data, &SERVER_PROGRAM_NAMES).await?.is_empty() {
+    } else if !processes::find_by_working_directory(&server.data, &SERVER_PROGRAM_NAMES, None).await?.is_empty() {
         "a server is still running in it"
     } else {
         return Ok(Some(server));

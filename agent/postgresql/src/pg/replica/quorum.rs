@@ -269,7 +269,7 @@ impl HostAction<PostgreSql> for ReplicaSetSynchronousParams {
         let primary = ConnectedServer::expect(found, "primary", LocalPgServerStatus::accepts_writes, context).await?;
         let mut changed = primary.apply_quorum(quorum).await?;
         if quorum.required_acks > 0 {
-            changed |= primary.make_subscriptions_synchronous().await?;
+            changed |= primary.make_subscriptions_synchronous().await;
         }
         Ok(primary.report_primary(&format!("{} is primary", primary.server.name), changed).await?)
     }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use baton_agent_host::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 use baton_model::{
     action::replica::ReplicaStatusParams,
-    database::{PgServerRole, PgServerState},
+    database::{DurableLog, PgServerRole, PgServerState, replayable_end},
     outcome::{DryRunObservation, Fault},
     replication::ReplicaState,
 };
@@ -16,11 +16,11 @@ use super::{
 use crate::{
     PostgreSql,
     pg::{
-        server::{find_and_inspect, open_session, state::is_waiting_for_wal},
+        server::{find_and_inspect_postmaster, open_session, state::is_waiting_for_wal},
         state::{ServerReplication, collect_state},
     },
     postgres::PgSession,
-    postmaster::{LocalPgServer, LocalPgServerStatus},
+    postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
 };
 
 /// The first version in which a reload applies `restore_command`.
@@ -47,7 +47,7 @@ fn is_private(status: &LocalPgServerStatus) -> bool {
 }
 
 async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
-    let (server, status) = find_and_inspect(&params.server, context).await?;
+    let (server, status) = find_and_inspect_postmaster(&params.server, context).await?;
     let (data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
     // A failover changes this standby's settings by a reload, so it must not rely on the standby.
     if let Some(error) = data.config_error.as_ref().filter(|_| data.role == PgServerRole::Standby) {
@@ -62,11 +62,20 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         return Err(Fault::new(btn::PG_UNEXPECTED_STATE, message, ""));
     }
     let own_position = |lsn| position(&status, server.timeline(&status.control), lsn);
+    let durable_log = match &replication {
+        ServerReplication::Standby { standby, has_fsync: true, .. } => {
+            server.data_identity().map(|identity| DurableLog {
+                identity,
+                end: replay_position(&server, &status, Lsn(replayable_end(standby.received.0)).max(standby.replayed)),
+            })
+        }
+        _ => None,
+    };
     let state = match replication {
         ServerReplication::Down => {
             ReplicaState { position: shutdown_position(&server, &status, context).await?, ..Default::default() }
         }
-        ServerReplication::Standby { standby, senders } => ReplicaState {
+        ServerReplication::Standby { standby, senders, .. } => ReplicaState {
             position: Some(replay_position(&server, &status, standby.replayed)),
             // A standby that is ahead of its upstream has diverged, although it stays connected.
             is_streaming: standby.upstream.is_some()
@@ -95,7 +104,7 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
     let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, would_not_start, ..state };
     let starts_without_recovery = state.incarnation.is_none() && state.position.is_some();
     let forked_from = state.is_primary.then(|| fork_position(&server, &status)).flatten();
-    let data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, ..data };
+    let data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, durable_log, ..data };
     Ok(ActionSuccess::unchanged(summary + &warnings, json!(data)))
 }
 

@@ -21,7 +21,8 @@ const OVERDUE_QUERY: &str = "SELECT coalesce(min(name) FILTER (WHERE name LIKE '
     bool_or(has_failed) FROM pg_ls_archive_statusdir(),
     (SELECT coalesce(last_failed_time > coalesce(last_archived_time, '-infinity'), false) AS has_failed
         FROM pg_stat_archiver) AS archiver
-    WHERE name LIKE '%.ready' AND modification < now() - CASE WHEN has_failed THEN interval '15 s' ELSE '5 min' END";
+    WHERE current_setting('archive_mode') <> 'off' AND name LIKE '%.ready'
+    AND modification < now() - CASE WHEN has_failed THEN interval '15 s' ELSE '5 min' END";
 
 /// Says why a primary's WAL does not reach the archive, if it does not.
 pub async fn describe_archive_failure(session: &PgSession) -> Result<Option<String>, Fault> {

@@ -110,7 +110,7 @@ impl DatabaseSurvey {
                     inspect(connected, server, session, context).await
                 };
                 let found = if locked.contains(&name) { None } else { timeout(limit, inspected).await.ok() };
-                // Without new findings, the earlier ones stand. A sample must not fail: its standby would be detached.
+                // Without new findings, the earlier ones stand.
                 let found = match found {
                     Some(Err(fault)) if depth != SurveyDepth::Background => return Err(fault),
                     found => found.and_then(Result::ok).flatten(),

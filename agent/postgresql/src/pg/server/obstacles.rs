@@ -12,7 +12,6 @@ use baton_agent_host::{
 };
 use baton_model::{outcome::Fault, size::ByteSize};
 
-use super::{settings::describe_agent_lockout, tablespaces::find_lost_tablespaces};
 use crate::{pg::client_gate, postgres::PgSession, postmaster::LocalPgServer};
 
 /// Free disk space required for a promotion, which immediately writes a new WAL segment while clients resume writing.
@@ -47,96 +46,66 @@ const READ_ONLY_QUERY: &str =
         OR EXISTS (SELECT FROM pg_class WHERE oid >= 16384 AND relkind = 'r')";
 
 /// Skips [`READ_ONLY_QUERY`] on most servers, because a new session takes milliseconds to plan it.
-const SETTINGS_QUERY: &str = "SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4,
-    current_setting('default_transaction_read_only')::bool
+const MAY_BE_READ_ONLY_QUERY: &str = "SELECT current_setting('default_transaction_read_only')::bool
     OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text LIKE '%default_transaction_read_only=%')";
 
-/// Returns the connection slots that ordinary roles may use, how many clients hold one, and a database that has reached
-/// the limit at which PostgreSQL assigns no more transaction IDs.
+/// Returns the connection slots that ordinary roles may use, and how many clients hold one.
 ///
 /// Baton's brief sessions are left out of the count. One that stays open takes a slot from the application.
-const LIMITS_QUERY: &str = "SELECT current_setting('max_connections')::int8
+const CONNECTIONS_QUERY: &str = "SELECT current_setting('max_connections')::int8
         - current_setting('superuser_reserved_connections')::int8
         - coalesce(current_setting('reserved_connections', true)::int8, 0),
     (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
-        AND (application_name <> 'baton' OR backend_start < now() - interval '5 seconds')),
-    (SELECT min(datname::text) FROM pg_database WHERE age(datfrozenxid) >= 2147483647
-        - CASE WHEN current_setting('server_version_num')::int4 < 140000 THEN 1000000 ELSE 3000000 END)";
+        AND (application_name <> 'baton' OR backend_start < now() - interval '5 seconds'))";
 
-struct ServerSettings {
-    wal_level: String,
-    max_wal_senders: i32,
-    /// Whether `default_transaction_read_only` is on in the server's own configuration.
-    is_read_only_server: bool,
-    /// The application databases, if none of them is writable.
-    read_only_databases: Option<String>,
-}
+/// Returns a database that has reached the limit at which PostgreSQL assigns no more transaction IDs.
+const WRAPAROUND_QUERY: &str = "SELECT min(datname::text) FROM pg_database WHERE age(datfrozenxid) >= 2147483647
+    - CASE WHEN current_setting('server_version_num')::int4 < 140000 THEN 1000000 ELSE 3000000 END";
 
-async fn read_settings(session: &PgSession) -> Result<ServerSettings, Fault> {
-    let row = session.row(SETTINGS_QUERY, &[]).await?;
-    let (is_read_only_server, read_only_databases) = match row.get(2) {
-        true => session.row(READ_ONLY_QUERY, &[]).await.map(|row| (row.get(0), row.get(1)))?,
-        false => (false, None),
-    };
-    Ok(ServerSettings { wal_level: row.get(0), max_wal_senders: row.get(1), is_read_only_server, read_only_databases })
-}
-
-/// Returns why a primary that responds cannot commit, with the remedy.
-pub async fn find_commit_obstacle(
-    server: &LocalPgServer,
-    session: &PgSession,
-    context: &ActionContext,
-) -> Result<Option<String>, Fault> {
-    let (settings, limits) = (read_settings(session).await?, session.row(LIMITS_QUERY, &[]).await?);
-    if let Some(databases) = settings.read_only_databases {
-        if client_gate::is_closed(session).await? {
-            return Ok(Some("it is closed to clients until the coordinators or its standbys confirm its role".into()));
-        }
-        let command = if settings.is_read_only_server { "ALTER SYSTEM and a reload" } else { "ALTER DATABASE" };
-        return Ok(Some(format!("default_transaction_read_only is on for {databases}. Turn it off with {command}")));
+/// Returns the application databases if none is writable, and whether the server's own configuration is the cause.
+async fn find_read_only_databases(session: &PgSession) -> Result<Option<(String, bool)>, Fault> {
+    if !session.row(MAY_BE_READ_ONLY_QUERY, &[]).await?.get::<_, bool>(0) {
+        return Ok(None);
     }
-    if let Some(database) = limits.get::<_, Option<String>>(2) {
-        return Ok(Some(format!(
+    let row = session.row(READ_ONLY_QUERY, &[]).await?;
+    Ok(row.get::<_, Option<String>>(1).map(|databases| (databases, row.get(0))))
+}
+
+pub async fn describe_read_only_primary(session: &PgSession) -> Result<Option<String>, Fault> {
+    let Some((databases, is_server_wide)) = find_read_only_databases(session).await? else { return Ok(None) };
+    if client_gate::is_closed(session).await? {
+        return Ok(Some("it is closed to clients until the coordinators or its standbys confirm its role".into()));
+    }
+    let command = if is_server_wide { "ALTER SYSTEM and a reload" } else { "ALTER DATABASE" };
+    Ok(Some(format!("default_transaction_read_only is on for {databases}. Turn it off with {command}")))
+}
+
+/// A database's own setting is replicated, so it makes a standby no worse than the primary.
+pub async fn describe_read_only_standby(session: &PgSession) -> Result<Option<String>, Fault> {
+    let found = find_read_only_databases(session).await?.filter(|(_, is_server_wide)| *is_server_wide);
+    Ok(found.map(|_| "default_transaction_read_only is on, so it would refuse writes after a promotion".to_owned()))
+}
+
+pub async fn describe_wraparound(session: &PgSession) -> Result<Option<String>, Fault> {
+    Ok(session.row(WRAPAROUND_QUERY, &[]).await?.get::<_, Option<&str>>(0).map(|database| {
+        format!(
             "PostgreSQL refuses writes to avoid transaction ID wraparound in database {database}. End old \
              transactions, drop stale replication slots, and run VACUUM there"
-        )));
-    }
-    if let Some(full) = describe_full_disk(server, context).await? {
-        return Ok(Some(full));
-    }
-    Ok(describe_full_slots(&limits))
+        )
+    }))
 }
 
-/// `limits` is the result of [`LIMITS_QUERY`].
-fn describe_full_slots(limits: &tokio_postgres::Row) -> Option<String> {
-    let (slots, used): (i64, i64) = (limits.get(0), limits.get(1));
-    (used >= slots).then(|| format!("all {slots} connection slots are in use. {SLOTS_REMEDY}"))
+pub async fn describe_full_slots(session: &PgSession) -> Result<Option<String>, Fault> {
+    let row = session.row(CONNECTIONS_QUERY, &[]).await?;
+    let (slots, used): (i64, i64) = (row.get(0), row.get(1));
+    Ok((used >= slots).then(|| format!("all {slots} connection slots are in use. {SLOTS_REMEDY}")))
 }
 
-/// Returns why a standby could not serve after its promotion, however well it replicates.
-pub async fn find_promotion_obstacles(
-    server: &LocalPgServer,
-    session: &PgSession,
-    context: &ActionContext,
-) -> Result<Vec<String>, Fault> {
-    let ServerSettings { wal_level, max_wal_senders, is_read_only_server, read_only_databases } =
-        read_settings(session).await?;
-    let mut obstacles = Vec::new();
-    if wal_level == "minimal" || max_wal_senders == 0 {
-        obstacles.push(format!(
-            "no standby could replicate from it: wal_level is {wal_level}, max_wal_senders is {max_wal_senders}"
-        ));
-    }
-    // A database's own setting is replicated, so it makes this standby no worse than the primary.
-    if is_read_only_server && read_only_databases.is_some() {
-        obstacles.push("default_transaction_read_only is on, so it would refuse writes after a promotion".to_owned());
-    }
-    obstacles.extend(describe_full_slots(&session.row(LIMITS_QUERY, &[]).await?));
-    obstacles.extend(describe_agent_lockout(session).await?);
-    obstacles.extend(find_lost_tablespaces(server, true, None, context).await?.permanent);
-    obstacles.extend(describe_short_disk(server, context).await?);
-    obstacles.extend(describe_frozen_disk(server).await?);
-    Ok(obstacles)
+pub async fn describe_missing_wal_senders(session: &PgSession) -> Result<Option<String>, Fault> {
+    let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')", &[]).await?;
+    let (wal_level, senders): (&str, &str) = (row.get(0), row.get(1));
+    Ok((wal_level == "minimal" || senders == "0")
+        .then(|| format!("no standby could replicate from it: wal_level is {wal_level}, max_wal_senders is {senders}")))
 }
 
 /// Runs queries, and names a frozen or full disk if they hang or fail. Even a login can do either.
@@ -192,7 +161,7 @@ async fn find_disk_below(
     Ok(blocking::run_blocking_call(context.lookup_timeout(), find).await?)
 }
 
-async fn describe_frozen_disk(server: &LocalPgServer) -> Result<Option<String>, Fault> {
+pub async fn describe_frozen_disk(server: &LocalPgServer) -> Result<Option<String>, Fault> {
     for (disk, directory) in DISKS {
         let path = server.data.join(directory);
         let touch = move |call: &BlockingCallHandle| call.enter(&path).and_then(|()| touch_directory(&path));

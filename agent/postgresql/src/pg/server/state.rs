@@ -156,6 +156,15 @@ pub struct WalSenderState {
     /// Whether it has been sent WAL, and has confirmed none for [`SENDER_STALL_TIMEOUT`]. With `remote_apply`, only its
     /// replay confirms WAL.
     pub is_stalled: bool,
+    /// Whether it uses a logical replication slot.
+    pub is_logical: bool,
+}
+
+impl WalSenderState {
+    /// A logical consumer counts only if commits wait for it.
+    pub fn is_streaming_standby(&self) -> bool {
+        self.state == "streaming" && !self.is_stalled && (!self.is_logical || self.sync != "async")
+    }
 }
 
 /// Whether two servers replicate under the same `application_name`, for example a standby and a copy of it. Either can
@@ -165,7 +174,7 @@ pub fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
     senders.iter().filter(|sender| sender.name.eq_ignore_ascii_case(name) && sender.flushed > Lsn(0)).count() > 1
 }
 
-/// The last columns identify a wait for a flush and for replay, and say whether a commit needs that replay.
+/// The columns after the positions identify a wait for a flush and for replay, and say whether a commit needs that replay.
 const WAL_SENDERS_QUERY: &str =
     "SELECT application_name, coalesce(host(client_addr), 'socket'), coalesce(state, ''), coalesce(sync_state, ''),
     coalesce(flush_lsn, '0/0')::text, coalesce(replay_lsn, '0/0')::text,
@@ -173,11 +182,16 @@ const WAL_SENDERS_QUERY: &str =
     CASE WHEN flush_lsn > replay_lsn THEN concat_ws(' ', pid, backend_start, 'replay', replay_lsn) END,
     coalesce(sync_priority > 0, false) AND (current_setting('synchronous_commit') = 'remote_apply'
         OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%synchronous_commit=remote_apply%'))
-        AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep')
+        AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'),
+    pid IN (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active_pid IS NOT NULL)
     FROM pg_stat_replication ORDER BY 1, 2";
 
 /// PostgreSQL itself waits for `wal_sender_timeout`, which is a minute by default.
 const SENDER_STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Enough for a round trip to a distant site.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
+const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// For each server, since when each of its senders has been waiting for a confirmation beyond the same position.
 static UNCONFIRMED_SINCE: Mutex<BTreeMap<String, BTreeMap<String, Instant>>> = Mutex::new(BTreeMap::new());
@@ -202,8 +216,32 @@ pub async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSenderState>
         flushed: row.get::<_, String>(4).parse().unwrap_or_default(),
         replayed: row.get::<_, String>(5).parse().unwrap_or_default(),
         is_stalled: [6, 7].into_iter().any(|column| row.get::<usize, Option<&str>>(column).is_some_and(is_overdue)),
+        is_logical: row.get(9),
     };
     Ok(rows.iter().map(standby).collect())
+}
+
+/// Returns the synchronous standbys among `senders` that have WAL to confirm, and confirm none of it now. The
+/// connection of a lost host looks like any other until it times out.
+pub async fn find_silent_standbys(senders: &[WalSenderState], session: &PgSession) -> Result<Vec<String>, Fault> {
+    let sql = "SELECT ARRAY(SELECT application_name FROM pg_stat_replication
+        JOIN unnest($1::text[], $2::text[]) AS earlier (name, flushed) ON name = application_name
+        WHERE flush_lsn = flushed::pg_lsn AND flush_lsn < pg_current_wal_flush_lsn())";
+    let synchronous = senders.iter().filter(|sender| sender.sync != "async");
+    let (names, flushed): (Vec<&str>, Vec<String>) =
+        synchronous.map(|sender| (sender.name.as_str(), sender.flushed.to_string())).unzip();
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let until = Instant::now() + CONFIRMATION_TIMEOUT;
+    loop {
+        let silent: Vec<String> = session.row(sql, &[&names, &flushed]).await?.get(0);
+        if silent.is_empty() || Instant::now() >= until {
+            return Ok(silent);
+        }
+        tokio::time::sleep(CONFIRMATION_POLL_INTERVAL).await;
+    }
 }
 
 /// The primary's WAL flush LSN. Commits up to it are durable and may have been acknowledged.

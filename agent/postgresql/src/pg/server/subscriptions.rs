@@ -17,6 +17,7 @@ const SUBSCRIPTIONS_QUERY: &str = "SELECT datname::text, quote_ident(subname), s
 /// The change must not wait for a standby, because its step may be the one that releases blocked commits.
 const SESSION_SETUP: &str =
     "SET synchronous_commit = local; SET lock_timeout = '1s'; SET default_transaction_read_only = off";
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 const ALTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// After a failure, the samples ask for no repair for this long, so that the other repairs get their turn.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -47,10 +48,15 @@ impl AsynchronousSubscriptions {
 impl ConnectedServer<'_> {
     /// Returns whether a subscription has changed. A failure must not keep the synchronous standbys from being recorded,
     /// so it only appears in the output, and status goes on naming the subscription.
-    pub async fn make_subscriptions_synchronous(&self) -> Result<bool, Fault> {
+    pub async fn make_subscriptions_synchronous(&self) -> bool {
         let deadline = Instant::now() + self.context.time_left() / 3;
         let mut has_changed = false;
-        for row in self.session.rows(SUBSCRIPTIONS_QUERY, &[]).await? {
+        let session = self.session.share(&self.context.limits().at_most(LIST_TIMEOUT));
+        let rows = session.rows(SUBSCRIPTIONS_QUERY, &[]).await.unwrap_or_else(|error| {
+            self.record_failure(format!("cannot list the subscriptions: {error}"));
+            Vec::new()
+        });
+        for row in rows {
             let (database, name): (&str, &str) = (row.get(0), row.get(1));
             let limit = ALTER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
             let altered = timeout(limit, self.alter_subscription(database, name)).await;
@@ -61,14 +67,15 @@ impl ConnectedServer<'_> {
                     has_changed = true;
                     self.context.output().line(format!("set {subject}"));
                 }
-                Err(reason) => {
-                    let mut failures = LAST_FAILURES.lock();
-                    failures.insert(self.server.data.clone(), Instant::now());
-                    self.context.output().line(format!("cannot set {subject}: {reason}"));
-                }
+                Err(reason) => self.record_failure(format!("cannot set {subject}: {reason}")),
             }
         }
-        Ok(has_changed)
+        has_changed
+    }
+
+    fn record_failure(&self, message: String) {
+        LAST_FAILURES.lock().insert(self.server.data.clone(), Instant::now());
+        self.context.output().line(message);
     }
 
     async fn alter_subscription(&self, database: &str, quoted_name: &str) -> Result<(), String> {

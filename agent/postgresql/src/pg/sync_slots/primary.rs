@@ -1,12 +1,17 @@
 //! The primary's part of `pg.sync_slots`: maintains the standbys' `baton_HOST` slots, and exports the permanent slots.
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use std::collections::BTreeMap;
+
 use baton_model::{
-    outcome::Fault,
+    outcome::{DATA_BYTES_MAX, Fault},
     replication::slots::{LAG_BYTES_MAX, MANAGED_PREFIX, member_slot_name},
 };
+use serde_json::json;
 
-use super::server::{PrimarySlots, ReplicationSlot, SlotServer};
+use super::{
+    packing::pack,
+    server::{PrimarySlots, ReplicationSlot, SlotServer},
+};
 use crate::{pg::server::state::read_wal_senders, postmaster::SlotFiles};
 
 /// The `baton_HOST` slots to drop, and then to create.
@@ -74,16 +79,28 @@ pub(super) async fn export(local: &SlotServer<'_>) -> Result<PrimarySlots, Fault
     for name in local.params.permanent.iter().filter(|name| slots.iter().all(|slot| slot.name != **name)) {
         local.context.output().line(format!("permanent slot {name} does not exist, or has been invalidated"));
     }
+
+    let mut snapshots = BTreeMap::new();
     for slot in slots.iter_mut().filter(|slot| !slot.holds_xmin) {
         let Some(state) = read_file(local, &format!("pg_replslot/{}/state", slot.name)).await? else { continue };
         let files = SlotFiles { state, snapshot: None };
-        if let Some(path) = files.snapshot_path().filter(|_| slot.logical.is_some()) {
-            slot.snapshot = read_file(local, &path).await?.map(|bytes| STANDARD.encode(bytes));
+        if let Some(path) = files.snapshot_path().filter(|_| slot.logical.is_some())
+            && let Some(snapshot) = read_file(local, &path).await?
+        {
+            snapshots.insert(path.clone(), pack(snapshot));
+            slot.snapshot_path = Some(path);
         }
-        slot.state = Some(STANDARD.encode(files.state));
+        slot.packed_state = Some(pack(files.state));
     }
+
     let (system, timeline) = (local.status.control.system.to_string(), local.server.timeline(&local.status.control));
-    Ok(PrimarySlots { system, timeline, slots, member_slots, catalog_xmins })
+    let mut exported = PrimarySlots { system, timeline, slots, member_slots, catalog_xmins, snapshots };
+    while json!(exported).to_string().len() > DATA_BYTES_MAX
+        && let Some((largest, _)) = exported.snapshots.iter().max_by_key(|(_, packed)| packed.len())
+    {
+        exported.snapshots.remove(&largest.clone());
+    }
+    Ok(exported)
 }
 
 async fn read_file(local: &SlotServer<'_>, path: &str) -> Result<Option<Vec<u8>>, Fault> {

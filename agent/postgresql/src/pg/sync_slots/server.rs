@@ -44,9 +44,10 @@ pub(super) struct ReplicationSlot {
     /// The position that the consumer has confirmed.
     pub confirmed: Option<u64>,
     pub logical: Option<LogicalDecoding>,
-    /// The files of the slot on the primary, in Base64.
-    pub state: Option<String>,
-    pub snapshot: Option<String>,
+    /// The slot's state file on the primary, packed.
+    pub packed_state: Option<String>,
+    /// The key of its snapshot in [`PrimarySlots::snapshots`], if it has one.
+    pub snapshot_path: Option<String>,
     /// Whether a consumer, or PostgreSQL's own slot synchronization, owns the slot.
     #[serde(skip)]
     pub is_in_use: bool,
@@ -73,8 +74,8 @@ impl ReplicationSlot {
                 two_phase: row.get(5),
                 failover: row.get(10),
             }),
-            state: None,
-            snapshot: None,
+            packed_state: None,
+            snapshot_path: None,
             is_in_use: row.get(6),
             is_lost: row.get(7),
             holds_xmin: row.get(8),
@@ -94,6 +95,9 @@ pub(super) struct PrimarySlots {
     pub member_slots: Vec<String>,
     /// The `catalog_xmin` of each physical slot that is in use, read before `slots`.
     pub catalog_xmins: BTreeMap<String, u32>,
+    /// The packed snapshots that fit into the result. Slots at the same position share one. Only a new copy needs it.
+    #[serde(default)]
+    pub snapshots: BTreeMap<String, String>,
 }
 
 /// A session with the local server.

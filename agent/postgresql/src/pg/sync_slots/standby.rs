@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use baton_agent_host::{
     action::{ActionFailure, PollBackoff},
     system::processes::Signal,
@@ -15,6 +14,7 @@ use baton_model::{
 use tokio::time::Instant;
 
 use super::{
+    packing::unpack,
     server::{PERMANENT_SETTING, PrimarySlots, ReplicationSlot, SlotServer},
     unverified::UNVERIFIED_SETTING,
 };
@@ -154,7 +154,7 @@ pub(super) async fn synchronize(mut local: SlotServer<'_>, primary: &PrimarySlot
         if slot.logical.is_none() && create_physical(&local, slot, hold).await? {
             continue;
         }
-        match check_files(&local, slot).await? {
+        match check_files(&local, primary, slot).await? {
             Ok(files) => to_install.push((slot, files)),
             Err(reason) => obstacles.push(format!("{}: {reason}", slot.name)),
         }
@@ -269,11 +269,18 @@ async fn create_physical(local: &SlotServer<'_>, slot: &ReplicationSlot, hold: u
 }
 
 /// Returns the files to install. The inner error says why the slot cannot be copied yet.
-async fn check_files(local: &SlotServer<'_>, slot: &ReplicationSlot) -> Result<Result<SlotFiles, &'static str>, Fault> {
-    let decode = |text: &Option<String>| text.as_ref().map(|text| STANDARD.decode(text)).transpose();
-    let (Ok(Some(state)), Ok(snapshot)) = (decode(&slot.state), decode(&slot.snapshot)) else {
-        return Ok(Err("its state file could not be read on the primary"));
+async fn check_files(
+    local: &SlotServer<'_>,
+    primary: &PrimarySlots,
+    slot: &ReplicationSlot,
+) -> Result<Result<SlotFiles, &'static str>, Fault> {
+    let Some(state) = slot.packed_state.as_deref().and_then(unpack) else {
+        return Ok(Err("its state file could not be read on the primary, or the agent there is of another release"));
     };
+    let snapshot = slot.snapshot_path.as_ref().and_then(|path| unpack(primary.snapshots.get(path)?));
+    if snapshot.is_none() && slot.snapshot_path.is_some() {
+        return Ok(Err("its snapshot is too large, because very many recent transactions have changed the catalog"));
+    }
     let files = SlotFiles { state, snapshot };
     // PostgreSQL would refuse to start.
     if slot.logical.is_some() && local.setting("wal_level").await? != "logical" {

@@ -97,7 +97,10 @@ impl ComponentSupervisor {
     pub(super) async fn is_read_only_server(&self) -> bool {
         let Some(location) = server_of(&self.watched) else { return false };
         let Ok(server) = LocalPgServer::find(&location, EXPIRED_LEASE_CHECK_TIMEOUT).await else { return false };
-        server.inspect(EXPIRED_LEASE_CHECK_TIMEOUT).await.is_ok_and(|status| status.mode() == PgServerMode::ReadOnly)
+        server
+            .inspect_postmaster(EXPIRED_LEASE_CHECK_TIMEOUT)
+            .await
+            .is_ok_and(|status| status.mode() == PgServerMode::ReadOnly)
     }
 
     /// Whether the component is a MariaDB or MySQL server that is known to have `read_only` on.

@@ -1,9 +1,9 @@
 //! Checks whether an automatic failover may start. The check is repeated against the committed state, so that a leader
 //! that decided wrongly cannot start a failover.
 
-use baton_model::{author::ChangeActor, outcome::Fault, plan::ExecutionPlan, time::TimeSpan};
+use baton_model::{author::ChangeActor, outcome::Fault, plan::ExecutionPlan};
 
-use crate::state::ReplicatedState;
+use crate::{level::GatedClusterFeature, state::ReplicatedState};
 
 use super::super::{LogApplyContext, group_not_found};
 
@@ -22,13 +22,13 @@ pub(super) fn check_automatic_start(
             "Only coordinators can start an automatic failover. Start the runbook manually.".to_owned(),
         );
     }
-    let Some(rule) = group.definition.automatic.as_ref().filter(|rule| rule.runbook == plan.runbook) else {
+    if group.definition.automatic.as_ref().is_none_or(|rule| rule.runbook != plan.runbook) {
         return refuse(
             btn::RUNBOOK_NOT_AUTOMATIC,
             format!("group {name} is not configured to start {runbook} automatically.", runbook = plan.runbook),
             "Change \"automatic\" in the group file and apply it.".to_owned(),
         );
-    };
+    }
     if let Some(paused) = &group.automatic.paused {
         return refuse(
             btn::AUTOMATIC_PAUSED,
@@ -46,17 +46,6 @@ pub(super) fn check_automatic_start(
             format!("Fail back, or rearm it with \"baton auto rearm {name} --reason …\"."),
         );
     }
-    if let Some(remaining) = group.automatic.remaining_cooldown(rule.cooldown, context.author.when) {
-        let since = TimeSpan(rule.cooldown.0 - remaining.0);
-        return refuse(
-            btn::AUTOMATIC_COOLDOWN,
-            format!(
-                "automatic failover of {name} is in its cooldown of {cooldown}: the last automatic run started \
-                 {since} ago.",
-                cooldown = rule.cooldown
-            ),
-            "Wait until the cooldown ends, or start the runbook manually.".to_owned(),
-        );
-    }
-    Ok(())
+    let cooldown = group.cooldown_refusal(name, context.author.when);
+    cooldown.filter(|_| !state.level.has(GatedClusterFeature::CooldownByLeader)).map_or(Ok(()), Err)
 }

@@ -113,7 +113,7 @@ fn account_is_missing_only_after_replica_has_caught_up() {
         (replica("a:1-10", ""), false),
     ] {
         let report = read(&own, &source);
-        assert_eq!(report.unusable_database.is_some(), is_missing, "{own:?}");
+        assert_eq!(report.drawback.is_some(), is_missing, "{own:?}");
         assert_eq!(report.status.state, ReplicationState::Replicating);
     }
 }

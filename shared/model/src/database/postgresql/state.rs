@@ -13,6 +13,7 @@ use serde_with::skip_serializing_none;
 
 use super::crashes::PgCrashHistory;
 use crate::{
+    database::DurableLog,
     open_enum,
     replication::{ReplicaState, ReplicationPosition},
 };
@@ -60,6 +61,9 @@ pub struct PgServerState {
     /// An enabled subscription with `synchronous_commit = off`, which confirms rows before a standby has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asynchronous_subscription: Option<String>,
+    /// Whether the agent has yet to check `asynchronous_subscription` on this start of the primary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub subscriptions_unknown: bool,
     /// Whether `replica.set_synchronous` would alter a subscription, and has not just failed to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub subscriptions_need_update: bool,
@@ -81,9 +85,17 @@ pub struct PgServerState {
     /// What a reload ignores in the configuration files, but a start would fail on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_error: Option<String>,
-    /// Why the agent could not log in to a primary after the next reload.
+    /// The findings that only need the operator's attention.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Why a standby would serve worse than another after its promotion.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drawbacks: Vec<String>,
+    /// The subject of each check that has failed or hung, with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub not_checked: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub agent_lockout: Option<String>,
+    pub durable_log: Option<DurableLog>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending_restart: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -117,13 +129,18 @@ pub struct PgServerState {
     /// Why a primary cannot commit, or why a server that is down could not start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_commit: Option<String>,
-    /// Why a standby could not serve after its promotion.
+    /// Why the promotion of a standby would fail, or lose data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_take_over: Option<String>,
     #[serde(default)]
     pub standbys: Vec<WalSender>,
     #[serde(default)]
     pub slots: Vec<ReplicationSlot>,
+    /// How many entries of `standbys` did not fit into the result.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub omitted_standbys: usize,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub omitted_slots: usize,
     /// The highest replay position that was ever sampled under each synchronous standby's name. Baton adds it, because
     /// the server forgets a standby's position when it disconnects.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -132,6 +149,10 @@ pub struct PgServerState {
     pub replica: Option<ReplicaState>,
     pub taken_ms: Option<i64>,
     pub last_commit_ms: Option<i64>,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 /// A role or database whose `synchronous_commit` is `off` or `local`.
@@ -158,6 +179,9 @@ pub struct WalSender {
     /// Whether the standby has been sent WAL, and has confirmed none for many seconds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stalled: bool,
+    /// Whether a sample has seen the standby alive: it has confirmed WAL just now, or no commit waits for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confirming: bool,
 }
 
 #[skip_serializing_none]

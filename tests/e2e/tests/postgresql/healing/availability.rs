@@ -113,21 +113,6 @@ mod long {
     }
 
     #[test]
-    fn outages_of_standby_agent_use_no_rate_limit() {
-        let overrides = "automatic: { repairs: { rejoin: { rate_limit: 1/1h } } }".to_owned();
-        with_unharmed_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
-            // The first rejoin changes the lab's own connection settings.
-            group.run("rejoin", &["-i", "member=a2"])?;
-            (0..2).try_for_each(|_| {
-                group.stop_agent(1);
-                group.wait_for_output("status", "a2 is detached")?;
-                group.start_agent(1)?;
-                group.wait_for_clean_status()
-            })
-        });
-    }
-
-    #[test]
     fn dead_agent_raises_critical_alert_instead_of_failover() {
         with_unharmed_group(&HealingOptions::pair(), |group| {
             group.cluster.kill_agent(HOSTS[0]);
@@ -141,13 +126,12 @@ mod long {
     }
 
     #[test]
-    fn stopped_agent_of_required_standby_blocks_no_commit() {
-        let overrides = "replication: { synchronous: { count: 1, min: 1 } }".to_owned();
-        with_unharmed_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
+    fn standby_stays_synchronous_without_its_agent() {
+        with_unharmed_group(&HealingOptions::pair(), |group| {
             group.stop_agent(1);
             thread::sleep(REACTION_TIME);
 
-            poll_until(RECOVERY_TIMEOUT, "synchronous commits", || group.check_servers())?;
+            ensure!(group.query(0, "(SELECT sync_state FROM pg_stat_replication)")? == "quorum");
             group.start_agent(1)
         });
     }

@@ -124,6 +124,19 @@ mod long {
     }
 
     #[test]
+    fn hung_checks_do_not_keep_commits_blocked() {
+        with_group(&HealingOptions::pair(), |group| {
+            let locker = group.runtime.block_on(group.servers[0].client())?;
+            let lock = "BEGIN; LOCK pg_subscription, pg_hba_file_rules, pg_stat_archiver";
+            group.runtime.block_on(locker.batch_execute(lock))?;
+            group.wait_for_output("status", "not checked on pg1: subscriptions")?;
+
+            group.power_off(1)?;
+            group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT).map(drop)
+        });
+    }
+
+    #[test]
     fn failover_avoids_standby_without_free_connection_slots() {
         with_group(&HealingOptions::with_overrides(NO_RESTART), |group| {
             group.sql(0, &format!("CREATE ROLE {APPLICATION_ROLE} LOGIN"))?;

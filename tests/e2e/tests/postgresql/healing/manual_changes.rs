@@ -410,10 +410,30 @@ mod long {
     }
 
     #[test]
-    fn failover_after_unrecorded_standby_restart_is_refused_with_reason() {
+    fn restarted_standbys_prove_a_failover() {
         with_group(&HealingOptions::default(), |group| {
             group.reconfigure("automatic: { mode: observe }")?;
-            ["stop", "start"].into_iter().try_for_each(|action| group.servers[2].run_init_script(action))?;
+            group.power_off(0)?;
+            for standby in [1, 2] {
+                group.servers[standby].power_off()?;
+                group.servers[standby].boot()?;
+            }
+            poll_until(RECOVERY_TIMEOUT, "the failover", || group.run("failover", &["--to", "a2"]))?;
+            group.check_commits(group.wait_for_writer()?)
+        });
+    }
+
+    #[test]
+    fn failover_after_restore_of_a_standby_is_refused_with_reason() {
+        with_group(&HealingOptions::default(), |group| {
+            group.reconfigure("automatic: { mode: observe }")?;
+            group.servers[2].run_init_script("stop")?;
+            let restore = "cp -p pg_control restored && mv restored pg_control";
+            let mut shell = std::process::Command::new("sh");
+            ensure!(
+                shell.args(["-c", restore]).current_dir(group.servers[2].data().join("global")).status()?.success()
+            );
+            group.servers[2].run_init_script("start")?;
             poll_until(RECOVERY_TIMEOUT, "alert", || {
                 let status = group.cluster.baton(&["status", NAME])?.stdout;
                 ensure!(String::from_utf8_lossy(&status).contains("synchronous standby pg3 has restarted"));

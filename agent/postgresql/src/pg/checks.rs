@@ -1,0 +1,208 @@
+//! Runs the checks of [`CHECKS`], and adds their findings to a server's state.
+//!
+//! A check never fails the sample. If it fails or hangs, its last result stands and it is listed as not checked.
+
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+
+use baton_agent_host::action::ActionContext;
+use baton_model::{
+    database::{PgServerRole, PgServerState},
+    outcome::Fault,
+};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+pub(super) use self::table::CHECKS;
+use super::server::{ConnectedServer, open_session};
+use crate::{
+    postgres::PgSession,
+    postmaster::{LocalPgServer, LocalPgServerStatus},
+};
+
+mod facts;
+mod table;
+#[cfg(all(test, unix))]
+mod tests;
+
+const CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Half of a sample's timeout.
+const ALL_CHECKS_TIMEOUT: Duration = Duration::from_millis(2500);
+/// A check that has hung is left out for this long, times the number of its failures. It would delay every sample, and
+/// each attempt may keep a connection slot.
+const PAUSE_AFTER_HANG: Duration = Duration::from_secs(3);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// What follows from a finding. Only lost commits or a failed promotion may refuse a failover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Warn,
+    /// The standby would serve worse. A switchover to it is refused, and a failover prefers another.
+    RankLower,
+    RefusePromotion,
+    /// The server would not start again, so Baton does not stop it to obtain a proof.
+    ForbidStop,
+    CommitsFail,
+    /// Some clients, or a part of the data, are not served.
+    PartialOutage,
+    ArchiveFails,
+}
+
+#[derive(Clone, Copy)]
+struct CheckedServer<'a> {
+    server: &'a LocalPgServer,
+    status: &'a LocalPgServerStatus,
+    session: &'a PgSession,
+    context: &'a ActionContext,
+}
+
+/// Adds a check's result to a state. It is kept, so that it can be applied to later samples too.
+type CheckResult = Arc<dyn Fn(&mut PgServerState) + Send + Sync>;
+
+enum CheckMethod {
+    /// Describes the problem, if there is one.
+    Find(for<'a> fn(CheckedServer<'a>) -> BoxFuture<'a, Result<Option<String>, Fault>>),
+    /// Reads facts that the coordinators judge, usually against the primary's. It gets the vital state.
+    Read(for<'a> fn(CheckedServer<'a>, &'a PgServerState) -> BoxFuture<'a, Result<CheckResult, Fault>>),
+}
+
+pub(super) struct Check {
+    /// Completes "Baton has not checked …".
+    subject: &'static str,
+    /// `None` if the check does not apply to that role.
+    on_primary: Option<Effect>,
+    on_standby: Option<Effect>,
+    /// Whether steps run it too, because they register its result. Clients may be waiting for a step.
+    in_steps: bool,
+    method: CheckMethod,
+}
+
+#[derive(Clone, Default)]
+struct CheckHistory {
+    result: Option<CheckResult>,
+    /// The failures since that result.
+    failures: u32,
+    reason: String,
+    paused_until: Option<Instant>,
+}
+
+/// What is known about one start of a server in one role.
+#[derive(Default)]
+struct ServerHistory {
+    identity: Option<(i32, u64, bool)>,
+    checks: BTreeMap<&'static str, CheckHistory>,
+}
+
+/// By data directory.
+static HISTORIES: Mutex<BTreeMap<PathBuf, ServerHistory>> = Mutex::new(BTreeMap::new());
+
+impl Effect {
+    /// The coordinators know the effects, and none of the checks.
+    fn record(self, finding: String, state: &mut PgServerState) {
+        let first = match self {
+            Self::Warn => return state.warnings.push(finding),
+            Self::RankLower => return state.drawbacks.push(finding),
+            Self::RefusePromotion => &mut state.cannot_take_over,
+            Self::ForbidStop => &mut state.start_error,
+            Self::CommitsFail => &mut state.cannot_commit,
+            Self::PartialOutage => &mut state.unusable_data,
+            Self::ArchiveFails => &mut state.archive_failure,
+        };
+        first.get_or_insert(finding);
+    }
+}
+
+impl Check {
+    async fn run(&self, effect: Effect, on: CheckedServer<'_>, vitals: &PgServerState) -> Result<CheckResult, Fault> {
+        match self.method {
+            CheckMethod::Read(read) => read(on, vitals).await,
+            CheckMethod::Find(find) => {
+                let finding = find(on).await?;
+                Ok(Arc::new(move |state| finding.iter().for_each(|finding| effect.record(finding.clone(), state))))
+            }
+        }
+    }
+}
+
+impl CheckHistory {
+    fn record_failure(&mut self, reason: &str) {
+        self.failures += 1;
+        reason.clone_into(&mut self.reason);
+    }
+
+    fn apply(&self, subject: &str, state: &mut PgServerState) {
+        if let Some(result) = &self.result {
+            result(state);
+        }
+        // A single failure is usual while a server shuts down.
+        if self.result.is_none() || self.failures > 1 {
+            state.not_checked.insert(subject.to_owned(), self.reason.clone());
+        }
+    }
+}
+
+/// Adds the findings of those `checks` that apply to a running server. `state` has its vital state.
+pub(super) async fn run_checks(
+    checks: &[Check],
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    session: PgSession,
+    context: &ActionContext,
+    state: &mut PgServerState,
+) {
+    let is_primary = state.role == PgServerRole::Primary;
+    let identity = status.postmaster().map(|own| (own.pid, own.started_ticks, is_primary));
+    let known = HISTORIES.lock().get(&server.data).filter(|own| own.identity == identity).map(|own| own.checks.clone());
+    let mut known = known.unwrap_or_default();
+    let end = Instant::now() + ALL_CHECKS_TIMEOUT.min(context.time_left() / 2);
+    let mut session = Some(session);
+
+    for check in checks.iter().filter(|check| check.in_steps || context.task().is_none()) {
+        let Some(effect) = (if is_primary { check.on_primary } else { check.on_standby }) else { continue };
+        let history = known.entry(check.subject).or_default();
+        let started = Instant::now();
+
+        if started >= end {
+            history.record_failure("the other checks took too long");
+        } else if history.paused_until.is_none_or(|until| until <= started) {
+            let attempt = async {
+                // A session is reused only after a success, because a query may still hang in it.
+                let own = match session.take() {
+                    Some(own) => own,
+                    None => open_session(server, status, context).await?,
+                };
+                let result = check.run(effect, CheckedServer { server, status, session: &own, context }, state).await?;
+                session = Some(own);
+                Ok::<_, Fault>(result)
+            };
+            match timeout_at(end.min(started + CHECK_TIMEOUT), attempt).await {
+                Ok(Ok(result)) => *history = CheckHistory { result: Some(result), ..CheckHistory::default() },
+                Ok(Err(fault)) => history.record_failure(fault.message.trim_end_matches('.')),
+                Err(_) => {
+                    history.record_failure("it timed out");
+                    history.paused_until = Some(Instant::now() + PAUSE_MAX.min(PAUSE_AFTER_HANG * history.failures));
+                }
+            }
+        }
+        history.apply(check.subject, state);
+    }
+    HISTORIES.lock().insert(server.data.clone(), ServerHistory { identity, checks: known });
+}
+
+/// Returns why a standby should not be promoted, however well it replicates. Once the primary has stopped, a standby
+/// that would merely serve worse is accepted.
+pub(super) async fn find_promotion_obstacles(
+    standby: &ConnectedServer<'_>,
+    has_primary_stopped: bool,
+) -> Result<Vec<String>, Fault> {
+    let ConnectedServer { server, status, session, context } = standby;
+    let mut obstacles = Vec::new();
+    for check in CHECKS {
+        let applies = check.on_standby == Some(Effect::RefusePromotion)
+            || (check.on_standby == Some(Effect::RankLower) && !has_primary_stopped);
+        if applies && let CheckMethod::Find(find) = check.method {
+            obstacles.extend(find(CheckedServer { server, status, session, context }).await?);
+        }
+    }
+    Ok(obstacles)
+}

@@ -1,0 +1,69 @@
+//! Tests that a standby is judged by its data, and not by its process or its agent.
+
+use super::*;
+
+/// Records a sample of a standby that has replayed up to `replayed`, and has a durable log of `identity` up to `end`.
+fn sample(fixture: &mut EngineFixture, incarnation: Option<&str>, replayed: Value, log: Option<(&str, u64)>) {
+    fixture.advance_clock(1);
+    let data = json!({
+        "role": "standby", "system": "1", "timeline": 1,
+        "replica": { "incarnation": incarnation, "position": replayed },
+        "durable_log": log.map(|(identity, end)| json!({ "identity": identity, "end": position(end) })),
+    });
+    let sampled = TimestampedHostSample::new(fixture.now, data);
+    fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name("h2"), sampled });
+}
+
+fn trusted_incarnation(fixture: &EngineFixture) -> Option<&str> {
+    replication(fixture).set.standbys[&name::<baton_model::ids::HostName>("h2")].as_deref()
+}
+
+#[test]
+fn restarted_standby_is_trusted_only_with_its_whole_durable_log() {
+    let other_timeline = json!({ "system_id": "1", "streams": { "wal": { "timeline": 2, "offset": 300 } } });
+    for (case, level, before, replayed, after, expected) in [
+        ("whole", 10, Some(("a", 150)), position(150), Some(("a", 150)), "second"),
+        ("lacks received WAL", 10, Some(("a", 150)), position(149), Some(("a", 149)), "first"),
+        ("restored", 10, Some(("a", 150)), position(200), Some(("b", 200)), "first"),
+        ("fsync was off", 10, None, position(200), Some(("a", 200)), "first"),
+        ("fsync is off", 10, Some(("a", 150)), position(200), None, "first"),
+        ("promoted meanwhile", 10, Some(("a", 150)), other_timeline, Some(("a", 300)), "first"),
+        ("replay of an earlier release", 9, Some(("a", 150)), position(150), Some(("a", 150)), "first"),
+    ] {
+        let mut fixture = with_replicated_group(EngineFixture::at_level(level), "quorum", 0);
+        sample(&mut fixture, Some("first"), position(120), before);
+        sample(&mut fixture, None, Value::Null, None);
+        sample(&mut fixture, Some("second"), position(110), after.map(|(identity, _)| (identity, 110)));
+        assert_eq!(trusted_incarnation(&fixture), Some("first"), "{case}: it is still replaying");
+
+        sample(&mut fixture, Some("second"), replayed, after);
+        assert_eq!(trusted_incarnation(&fixture), Some(expected), "{case}");
+    }
+}
+
+#[test]
+fn failover_after_power_cut_is_proven_by_restarted_standby() {
+    let mut fixture = replicated("quorum", 0);
+    sample(&mut fixture, Some("first"), position(120), Some(("a", 120)));
+    sample(&mut fixture, Some("second"), position(130), Some(("a", 130)));
+
+    let restarted = json!({ "incarnation": "second", "position": position(130), "is_final": true });
+    fail_over(&mut fixture, &[("h2", Some(restarted)), ("h3", stopped(110))]);
+    assert_eq!(fixture.primary().0, "db2");
+}
+
+#[test]
+fn standby_without_agent_stays_synchronous_only_while_needed() {
+    for (streaming, downstreams, expected) in
+        [(false, vec!["h2"], "1 of h2"), (true, vec!["h2", "h3"], "1 of h3"), (false, vec![], "0 of")]
+    {
+        let mut fixture = replicated("quorum", 0);
+        let set = replica_step("2", "replica.set_synchronous", &["h1"], json!({}));
+        fixture.start(vec![vec![query_step("1", "replica.status", &HOSTS)], vec![set]]);
+        answer(&mut fixture, "h1", Some(json!({ "is_primary": true, "downstreams": downstreams })));
+        answer(&mut fixture, "h2", None);
+        answer(&mut fixture, "h3", Some(json!({ "incarnation": "first", "is_streaming": streaming })));
+        apply_setting(&mut fixture);
+        assert_eq!(recorded_set(&fixture), expected);
+    }
+}
