@@ -32,13 +32,13 @@ use crate::{
     progress,
 };
 
+mod arbitration;
 pub mod automatic;
 pub mod scheduled_run;
 pub mod notifications;
 pub mod failsafe;
 mod fencing;
 mod maintenance;
-mod preemption;
 mod rehearsal;
 pub mod repair;
 pub mod replication;
@@ -46,6 +46,7 @@ pub mod run;
 pub mod gate;
 pub mod site_move;
 
+pub use arbitration::{Arbitration, OpenRunClass};
 pub use automatic::{
     AgentInterventionAlert, AgentInterventionAlerts, AutomaticFailoverLockout, AutomaticFailoverState,
 };

@@ -15,7 +15,7 @@ use baton_model::{
 use crate::{
     level::GatedClusterFeature,
     progress::{changing_tasks, is_in_hook_after_move},
-    state::{ReplicatedState, Run, RunPhase, TaskState},
+    state::{Arbitration, OpenRunClass, ReplicatedState, Run, RunPhase, TaskState},
 };
 
 mod takeover;
@@ -66,7 +66,7 @@ pub fn for_operator(
 
 /// Like [`for_operator`], for an automatic failover, whose runbook may be of any kind.
 pub fn for_automatic_failover(state: &ReplicatedState, plan: ExecutionPlan) -> ExecutionPlan {
-    name_run(open_run(state, &plan).filter(|_| !state.blocks_automatic_failover(&plan.group)), plan)
+    name_run(open_run(state, &plan).filter(|_| state.arbitrate_failover(&plan.group) != Some(Arbitration::Wait)), plan)
 }
 
 fn name_run(run: Option<&Run>, mut plan: ExecutionPlan) -> ExecutionPlan {
@@ -88,7 +88,7 @@ pub struct PlannedDowntime {
 
 impl PlannedDowntime {
     pub fn of(state: &ReplicatedState, name: &GroupName, now: Moment) -> Self {
-        let open = state.open_run(name).filter(|_| state.suspends_automation(name));
+        let open = state.open_run(name).filter(|_| state.open_run_class(name).is_some_and(OpenRunClass::has_control));
         let Some((run, group)) = open.zip(state.groups.get(name)) else { return Self::default() };
         let keeps_primary = run.plan.kind == RunbookKind::Maintenance;
         // A step can reach a database through a connection from any host. A program on a host of no member, such as ssh

@@ -17,7 +17,7 @@ use baton_engine::{
         FailureDetectionInput, FailureDetectionPollTimer, FailureDetectionResult, FailureDetector, PrimaryVerdict,
         detect_failure, is_suspected, required_duration,
     },
-    state::{self, RunPhase},
+    state::{self, Arbitration, OpenRunClass, RunPhase},
     supersession::{self, PlannedDowntime},
 };
 use baton_log::RaftLog;
@@ -304,7 +304,7 @@ impl AutomaticFailoverMonitor {
         self.log.with(|replica| {
             // That is no reason to supersede another run, but the failover's own run checks its cause again.
             let is_recheck = replica.state.open_run(name).is_some_and(|run| run.phase == RunPhase::Checking);
-            if !is_recheck && replica.state.suspends_automation(name) {
+            if !is_recheck && replica.state.open_run_class(name).is_some_and(OpenRunClass::has_control) {
                 return None;
             }
             if replica.state.groups.get(name)?.replication.is_primary_outdated {
@@ -319,7 +319,8 @@ impl AutomaticFailoverMonitor {
     fn suspension_and_epoch(&self, name: &GroupName) -> Option<(bool, u64)> {
         self.log.with(|replica| {
             let group = replica.state.groups.get(name)?;
-            Some((is_failover_suspended(group) || replica.state.blocks_automatic_failover(name), group.epoch.0))
+            let must_wait = replica.state.arbitrate_failover(name) == Some(Arbitration::Wait);
+            Some((is_failover_suspended(group) || must_wait, group.epoch.0))
         })
     }
 

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use baton_engine::state::{self, RepairHistory, RepairTarget};
+use baton_engine::state::{self, Arbitration, OpenRunClass, RepairHistory, RepairTarget};
 use baton_log::RaftLog;
 use baton_model::{
     expression::Expression,
@@ -166,10 +166,10 @@ impl RepairMonitor {
             &mut memory.unreachable,
             definition.all_hosts().filter(|host| survey.unreachable(host).is_some()).cloned(),
         );
-        let (is_busy, gives_way, open_repair) = self.log.with(|replica| {
-            let state = &replica.state;
-            (state.suspends_automation(name), state.gives_way_in_outage(name), state.open_repair(name))
-        });
+        let (open_run, open_repair) =
+            self.log.with(|replica| (replica.state.open_run_class(name), replica.state.open_repair(name)));
+        let is_busy = open_run.is_some_and(OpenRunClass::has_control);
+        let gives_way = open_run == Some(OpenRunClass::YieldsInOutage);
         let catch_up =
             catch_up::find(&group, |host| silence::is_responsive(&group, &self.sessions, host)).filter(|_| !gives_way);
         let rule_of =
@@ -209,10 +209,8 @@ impl RepairMonitor {
         }
 
         let priority = |repair: &RepairTarget| rule_of(repair).map(|rule| rule.priority);
-        let can_preempt = |repair| {
-            self.log.with(|replica| {
-                !replica.state.has_operator_head_start(name, now) && replica.state.can_repair_preempt(name, repair, now)
-            })
+        let must_wait = |repair| {
+            self.log.with(|replica| replica.state.arbitrate_repair(name, repair, now)) == Some(Arbitration::Wait)
         };
         let is_backoff_over = |history: &RepairHistory, rule: &RepairDefinition| {
             history.delayed_until(rule.rate_limit, now).is_none()
@@ -223,7 +221,7 @@ impl RepairMonitor {
             let Some(rule) = rule_of(repair) else { return false };
             let history = group.repair_history(repair);
             since.elapsed() >= rule.holds_for.to_std()
-                && (open_repair.is_none() || can_preempt(*repair))
+                && !must_wait(*repair)
                 && history.is_none_or(|history| is_backoff_over(history, rule))
                 && memory.refused.get(*repair).is_none_or(|retry| *retry <= Instant::now())
         });

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     level::GatedClusterFeature,
     progress,
-    state::{RepairHistory, RepairTarget, ReplicatedState, Run, RunPhase, TaskState, TaskStatus},
+    state::{Arbitration, RepairHistory, RepairTarget, ReplicatedState, Run, RunPhase, TaskState, TaskStatus},
 };
 
 /// With this many failures in a row, the next attempt is delayed by ten seconds.
@@ -31,12 +31,7 @@ pub(super) fn can_preempt(
     options: &RunStartOptions<'_>,
 ) -> bool {
     match options.repair {
-        Some(repair) => {
-            let now = context.author.when;
-            let is_too_soon = context.level.has(GatedClusterFeature::OperatorHeadStart)
-                && state.has_operator_head_start(&plan.group, now);
-            !is_too_soon && state.can_repair_preempt(&plan.group, repair, now)
-        }
+        Some(repair) => state.arbitrate_repair(&plan.group, repair, context.author.when) == Some(Arbitration::Preempt),
         None if options.cause.is_some() => automatic_blocking_run(state, plan).is_none(),
         None => blocking_run(state, plan).is_none(),
     }

@@ -20,7 +20,8 @@ use crate::{
     level::GatedClusterFeature,
     progress,
     state::{
-        DrillRun, Gate, MemberUnavailability, ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus,
+        Arbitration, DrillRun, Gate, MemberUnavailability, ReplicatedState, Run, RunPhase, StepState, TaskState,
+        TaskStatus,
         run::{GroupStateBeforeRun, is_undo},
     },
     supersession,
@@ -244,9 +245,10 @@ pub fn blocking_run<'s>(state: &'s ReplicatedState, plan: &ExecutionPlan) -> Opt
 }
 
 pub(super) fn automatic_blocking_run<'s>(state: &'s ReplicatedState, plan: &ExecutionPlan) -> Option<&'s Run> {
-    let is_blocked = match supersession::superseded_run(state, plan) {
-        Some(_) => state.blocks_automatic_failover(&plan.group),
-        None => state.suspends_automation(&plan.group),
+    let is_blocked = match state.arbitrate_failover(&plan.group)? {
+        Arbitration::Wait => true,
+        Arbitration::Preempt => false,
+        Arbitration::Supersede => supersession::superseded_run(state, plan).is_none(),
     };
     state.open_run(&plan.group).filter(|_| is_blocked)
 }

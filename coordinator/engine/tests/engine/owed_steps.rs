@@ -197,7 +197,7 @@ fn failed_retry_does_not_suspend_repairs() {
     let (mut fixture, run) = move_with_failed_dns_at(9, true);
     let retry = started(fixture.retry(&run, None, None));
     fixture.report(&retry, "2@h2#1", Failed);
-    assert!(!fixture.state.suspends_automation(&group()));
+    assert!(fixture.state.open_run_class(&group()).is_none_or(|class| !class.has_control()));
     assert_eq!(owed(&fixture), "2@h2 3@h2");
 }
 

@@ -29,7 +29,7 @@ fn any_other_run_preempts_rehearsal_and_cancels_its_task() {
     let mut fixture = EngineFixture::new();
     let rehearsal = start_rehearsal(&mut fixture);
     let order = fixture.due().orders[0].index;
-    assert!(!fixture.state.suspends_automation(&group()));
+    assert_eq!(fixture.state.open_run_class(&group()), Some(baton_engine::state::OpenRunClass::Rehearsal));
     assert_eq!(code(&propose_rehearsal(&mut fixture)), "BTN-0101");
     fixture.start(vec![vec![transfer("1", false)]]);
     assert_eq!(fixture.phase(&rehearsal), "aborted");

@@ -351,7 +351,9 @@ fn failover_preempts_switchover_only_if_halted_after_promotion() {
     let mut unpromoted = fixture.clone();
     unpromoted.report(&run, "2@h2#1", Failed);
     fixture.report(&run, "2@h2#1", Changed);
-    assert!(unpromoted.state.suspends_automation(&group()) && fixture.state.suspends_automation(&group()));
+    for own in [&unpromoted, &fixture] {
+        assert!(own.state.open_run_class(&group()).is_some_and(|class| class.has_control()));
+    }
     fixture.report(&run, "3@h1#1", Failed);
     start_failover(&mut fixture, vec![vec![transfer("1", true)]]);
     assert_eq!(fixture.halt_reason(&run), "preempted by move");

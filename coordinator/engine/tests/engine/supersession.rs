@@ -2,7 +2,7 @@
 
 use baton_engine::{
     command::{GroupDefinition, GroupLeaseSettings, LogCommand, ProposalResult},
-    state::{ReplicatedState, RunPhase},
+    state::{Arbitration, ReplicatedState, RunPhase},
     supersession::{self, PlannedDowntime},
 };
 use baton_model::{
@@ -285,10 +285,10 @@ fn unfinished_steps_on_shared_hosts_do_not_block_automatic_failover() {
     let mut fixture = EngineFixture::new();
     let steps = vec![transfer("1", false), action_step("2", &["h1"]), action_step("3", &["h3"])];
     let run = started(try_run(&mut fixture, RunbookKind::Planned, steps));
-    assert!(fixture.state.blocks_automatic_failover(&group()));
+    assert_eq!(fixture.state.arbitrate_failover(&group()), Some(Arbitration::Wait));
     fixture.report(&run, "2@h1#1", Changed);
     fixture.report(&run, "3@h3#1", Failed);
-    assert!(!fixture.state.blocks_automatic_failover(&group()));
+    assert_ne!(fixture.state.arbitrate_failover(&group()), Some(Arbitration::Wait));
 }
 
 fn planned_downtime(state: &ReplicatedState) -> String {
@@ -305,9 +305,13 @@ fn only_hosts_that_run_has_changed_have_planned_downtime() {
     assert_eq!(planned_downtime(&fixture.state), "h3 / ");
     fixture.report(&run, "1@h3#1", Changed);
     assert_eq!(planned_downtime(&fixture.state), "h1 h3 / ");
-    assert!(!fixture.state.blocks_automatic_failover(&group()));
+    assert_ne!(fixture.state.arbitrate_failover(&group()), Some(Arbitration::Wait));
     fixture.report(&run, "2@h1#1", Changed);
-    assert!(fixture.state.blocks_automatic_failover(&group()), "no promotion of this group has a proof");
+    assert_eq!(
+        fixture.state.arbitrate_failover(&group()),
+        Some(Arbitration::Wait),
+        "no promotion of this group has a proof"
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::{
 use baton_engine::{
     failure_detection::stopped_by_agent,
     lease,
-    state::{self, MemberUnavailability, RepairTarget, ReplicatedState, RunPhase},
+    state::{self, Arbitration, MemberUnavailability, RepairTarget, ReplicatedState, RunPhase},
 };
 use baton_model::{
     assignment::ComponentHealth,
@@ -161,7 +161,7 @@ impl AutoStartMonitor {
             let state = &replica.state;
             let group = state.groups.get(name)?;
             let (repair, rule) = repair_of(group)?;
-            let is_free = group.open_run.is_none() || state.can_repair_preempt(name, &repair, now);
+            let is_free = state.arbitrate_repair(name, &repair, now) != Some(Arbitration::Wait);
             is_free.then(|| (group.clone(), repair, rule))
         })?;
         let definition = definitions::group_of(&group).ok()?;
