@@ -140,6 +140,8 @@ pub enum StandbySetModelAction {
     Execute(usize),
     /// The member's order fails without an effect, as if its host were unreachable.
     Fail(usize),
+    /// The primary reports its status while no standby is connected, which leads to asynchronous replication.
+    ReportNoStandbys,
     ReportSetting,
     CallOff,
     /// The member executes the delayed order with this index.
@@ -293,6 +295,9 @@ impl StandbySetModel {
             if member != record.primary && can_fail {
                 actions.push(StandbySetModelAction::Fail(member));
             }
+            if member == record.primary && *order == ServerOrder::Status {
+                actions.push(StandbySetModelAction::ReportNoStandbys);
+            }
             // Status orders change no server, so one sequence of them is enough.
             if order.is_read_only() {
                 break;
@@ -437,6 +442,12 @@ impl Model for StandbySetModel {
                 }
             }
             StandbySetModelAction::Fail(member) => self.commit(&mut state, StandbySetLogEntry::Report(member, None)),
+            StandbySetModelAction::ReportNoStandbys => {
+                self.reject_delayed_orders(&mut state.servers.0[record.primary]);
+                let report = self.execute(&mut state.servers, record.primary, ServerOrder::Status);
+                let report = report.map(|report| ServerReport { downstreams: [false; MEMBERS], ..report });
+                self.commit(&mut state, StandbySetLogEntry::Report(record.primary, report));
+            }
             StandbySetModelAction::ReportSetting => {
                 if self.has_bug(InjectedStandbySetBug::IncarnationReadLate) {
                     let incarnations = state.servers.0.each_ref().map(|server| server.incarnation);

@@ -117,7 +117,7 @@ fn automatic_failover_is_canceled_when_triggering_failure_clears() {
 }
 
 #[test]
-fn automatic_failover_repeats_only_after_rearm() {
+fn automatic_failover_repeats_only_after_rearm_and_cooldown() {
     let mut fixture = with_automatic_failover();
     let run = trigger(&mut fixture);
     confirm(&mut fixture, &run);
