@@ -12,12 +12,14 @@ use baton_model::{
 use crate::state::{Group, TrustedLog};
 
 /// Records how far the durable log of a trusted standby reaches. Moves the trust to a new incarnation that has the same
-/// copy of the data, and has replayed that far.
+/// copy of the data, and has replayed that far. Forgets the record once an incarnation may have lost commits: it could
+/// catch up to the record, and still lack those that were confirmed after it.
 pub(crate) fn track_standby_log(group: &mut Group, host: &HostName, sample: &TimestampedHostSample) {
     let replication = &mut group.replication;
     replication.trusted_logs.retain(|host, _| replication.set.standbys.contains_key(host));
     let Some(trusted) = replication.set.standbys.get_mut(host) else { return };
-    let Some(ReplicaState { incarnation: Some(incarnation), position, .. }) = ReplicaState::from_result(&sample.data)
+    let Some(ReplicaState { incarnation: Some(incarnation), position, is_streaming, .. }) =
+        ReplicaState::from_result(&sample.data)
     else {
         return;
     };
@@ -27,13 +29,16 @@ pub(crate) fn track_standby_log(group: &mut Group, host: &HostName, sample: &Tim
 
     if trusted.as_ref() != Some(&incarnation) {
         let recorded = replication.trusted_logs.get(host).filter(|own| trusted.as_ref() == Some(&own.incarnation));
-        let is_whole = recorded.zip(log.as_ref()).is_some_and(|(recorded, log)| {
-            recorded.log.identity == log.identity && has_reached(&position, &recorded.log.end)
-        });
-        if !is_whole {
-            return;
+        let same_copy = recorded.filter(|own| log.as_ref().is_some_and(|log| log.identity == own.log.identity));
+        match same_copy {
+            Some(own) if has_reached(&position, &own.log.end) => *trusted = Some(incarnation.clone()),
+            // A server streams only after it has replayed all of its own log.
+            Some(_) if !is_streaming => return,
+            _ => {
+                replication.trusted_logs.remove(host);
+                return;
+            }
         }
-        *trusted = Some(incarnation.clone());
     }
     match log {
         Some(log) => replication.trusted_logs.insert(host.clone(), TrustedLog { incarnation, log }),

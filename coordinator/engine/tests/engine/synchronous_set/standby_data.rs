@@ -4,10 +4,13 @@ use super::*;
 
 /// Records a sample of a standby that has replayed up to `replayed`, and has a durable log of `identity` up to `end`.
 fn sample(fixture: &mut EngineFixture, incarnation: Option<&str>, replayed: Value, log: Option<(&str, u64)>) {
+    sample_replica(fixture, json!({ "incarnation": incarnation, "position": replayed }), log);
+}
+
+fn sample_replica(fixture: &mut EngineFixture, replica: Value, log: Option<(&str, u64)>) {
     fixture.advance_clock(1);
     let data = json!({
-        "role": "standby", "system": "1", "timeline": 1,
-        "replica": { "incarnation": incarnation, "position": replayed },
+        "role": "standby", "system": "1", "timeline": 1, "replica": replica,
         "durable_log": log.map(|(identity, end)| json!({ "identity": identity, "end": position(end) })),
     });
     let sampled = TimestampedHostSample::new(fixture.now, data);
@@ -38,6 +41,23 @@ fn restarted_standby_is_trusted_only_with_its_whole_durable_log() {
 
         sample(&mut fixture, Some("second"), replayed, after);
         assert_eq!(trusted_incarnation(&fixture), Some(expected), "{case}");
+    }
+}
+
+#[test]
+fn restarted_standby_that_may_have_lost_commits_cannot_earn_trust_later() {
+    for (case, is_streaming, log, later) in [
+        ("fetches lost WAL again", true, Some(("a", 100)), "second"),
+        ("ran without fsync in between", false, None, "third"),
+        ("ran on another copy in between", false, Some(("b", 100)), "third"),
+    ] {
+        let mut fixture = replicated("quorum", 0);
+        sample(&mut fixture, Some("first"), position(150), Some(("a", 150)));
+        let second = json!({ "incarnation": "second", "position": position(100), "is_streaming": is_streaming });
+        sample_replica(&mut fixture, second, log);
+
+        sample(&mut fixture, Some(later), position(150), Some(("a", 150)));
+        assert_eq!(trusted_incarnation(&fixture), Some("first"), "{case}");
     }
 }
 
