@@ -25,7 +25,7 @@ impl LocalPgServer {
     }
 
     /// Identifies this copy of the data across restarts. PostgreSQL overwrites `pg_control` in place, and a restore from
-    /// a backup creates it anew. A new file may reuse the inode, so its time of creation is needed too.
+    /// a backup recreates it. A new file may reuse the inode, so its creation time is needed too.
     pub fn data_identity(&self) -> Option<String> {
         let control = fs::metadata(self.data.join("global/pg_control")).ok()?;
         let created = control.created().ok()?.duration_since(UNIX_EPOCH).ok()?;

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn sample_keeps_its_vital_state_whatever_overflows() {
+    fn oversized_sample_keeps_vital_state() {
         let standby = json!({ "name": "pg2", "state": "streaming", "sync": "quorum" });
         let slot = json!({ "name": "orders", "logical": true, "permanent": true });
         let numbered =
