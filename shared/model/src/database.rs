@@ -245,6 +245,9 @@ pub struct DurableLog {
     pub identity: String,
     /// Replay reaches this position without receiving more.
     pub end: ReplicationPosition,
+    /// Whether the log at the replay position was on the disk before the server started, and has not been fetched since.
+    #[serde(default)]
+    pub predates_start: bool,
 }
 
 impl CommitEvidence {

@@ -114,15 +114,19 @@ async fn shutdown_position(
     Ok(end.map(|end| position(status, timeline, end)))
 }
 
-/// The position of a standby. It may have received WAL of a timeline that its replay has not reached, and `pg_control`
-/// lags until the next restartpoint, so the timeline comes from the history file.
 fn replay_position(server: &LocalPgServer, status: &LocalPgServerStatus, replayed: Lsn) -> ReplicationPosition {
+    position(status, replay_timeline(server, status, replayed), replayed)
+}
+
+/// A standby may have received WAL of a timeline that its replay has not reached, and `pg_control` lags until the next
+/// restartpoint, so the timeline comes from the history file.
+fn replay_timeline(server: &LocalPgServer, status: &LocalPgServerStatus, replayed: Lsn) -> u32 {
     let newest = server.timeline(&status.control);
     let timeline = match server.read_history(newest) {
         Some(history) => timeline_at(&history, replayed).unwrap_or(newest),
         None => status.control.timeline,
     };
-    position(status, timeline.max(status.control.timeline), replayed)
+    timeline.max(status.control.timeline)
 }
 
 /// The standbys that stream from a primary. A name that two servers use identifies neither.

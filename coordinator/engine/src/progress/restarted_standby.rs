@@ -12,8 +12,8 @@ use baton_model::{
 use crate::state::{Group, TrustedLog};
 
 /// Records how far the durable log of a trusted standby reaches. Moves the trust to a new incarnation that has the same
-/// copy of the data, and has replayed that far. Forgets the record once an incarnation may have lost commits: it could
-/// catch up to the record, and still lack those that were confirmed after it.
+/// copy of the data, and has replayed that far from its own disk. Forgets the record once an incarnation may have lost
+/// commits: it could fetch the log up to the record, and still lack those that were confirmed after it.
 pub(crate) fn track_standby_log(group: &mut Group, host: &HostName, sample: &TimestampedHostSample) {
     let replication = &mut group.replication;
     replication.trusted_logs.retain(|host, _| replication.set.standbys.contains_key(host));
@@ -30,10 +30,11 @@ pub(crate) fn track_standby_log(group: &mut Group, host: &HostName, sample: &Tim
     if trusted.as_ref() != Some(&incarnation) {
         let recorded = replication.trusted_logs.get(host).filter(|own| trusted.as_ref() == Some(&own.incarnation));
         let same_copy = recorded.filter(|own| log.as_ref().is_some_and(|log| log.identity == own.log.identity));
-        match same_copy {
-            Some(own) if has_reached(&position, &own.log.end) => *trusted = Some(incarnation.clone()),
-            // A server streams only after it has replayed all of its own log.
-            Some(_) if !is_streaming => return,
+        let is_own_log = log.as_ref().is_some_and(|log| log.predates_start);
+        match same_copy.map(|own| has_reached(&position, &own.log.end)) {
+            Some(true) if is_own_log => *trusted = Some(incarnation.clone()),
+            // A server streams only after it has replayed all of its own log. It may restore earlier parts of that.
+            Some(false) if !is_streaming => return,
             _ => {
                 replication.trusted_logs.remove(host);
                 return;

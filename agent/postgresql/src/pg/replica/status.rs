@@ -11,12 +11,13 @@ use baton_model::{
 use serde_json::json;
 
 use super::{
-    fork_position, position, quorum, read_incarnation, replay_position, shutdown_position, streaming_standbys,
+    fork_position, position, quorum, read_incarnation, replay_position, replay_timeline, shutdown_position,
+    streaming_standbys,
 };
 use crate::{
     PostgreSql,
     pg::{
-        server::{find_and_inspect_postmaster, open_session, state::is_waiting_for_wal},
+        server::{find_and_inspect_postmaster, open_session, state::is_waiting_for_wal, torn_record::segment_name},
         state::{ServerReplication, collect_state},
     },
     postgres::PgSession,
@@ -63,11 +64,13 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
     }
     let own_position = |lsn| position(&status, server.timeline(&status.control), lsn);
     let durable_log = match &replication {
-        ServerReplication::Standby { standby, has_fsync: true, .. } => {
-            server.data_identity().map(|identity| DurableLog {
-                identity,
-                end: replay_position(&server, &status, Lsn(replayable_end(standby.received.0)).max(standby.replayed)),
-            })
+        ServerReplication::Standby { standby, has_fsync: true, segment_size, .. } => {
+            let end = replay_position(&server, &status, Lsn(replayable_end(standby.received.0)).max(standby.replayed));
+            // The file is inspected after the position was read, so that WAL which arrives in between counts as fetched.
+            let last_byte = Lsn(standby.replayed.0.saturating_sub(1));
+            let segment = segment_name(replay_timeline(&server, &status, last_byte), last_byte, *segment_size);
+            let predates_start = server.wal_predates_start(&segment);
+            server.data_identity().map(|identity| DurableLog { identity, end, predates_start })
         }
         _ => None,
     };

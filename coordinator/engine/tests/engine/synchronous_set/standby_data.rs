@@ -8,11 +8,13 @@ fn sample(fixture: &mut EngineFixture, incarnation: Option<&str>, replayed: Valu
 }
 
 fn sample_replica(fixture: &mut EngineFixture, replica: Value, log: Option<(&str, u64)>) {
+    let log = log.map(|(identity, end)| json!({ "identity": identity, "end": position(end), "predates_start": true }));
+    sample_log(fixture, replica, json!(log));
+}
+
+fn sample_log(fixture: &mut EngineFixture, replica: Value, log: Value) {
     fixture.advance_clock(1);
-    let data = json!({
-        "role": "standby", "system": "1", "timeline": 1, "replica": replica,
-        "durable_log": log.map(|(identity, end)| json!({ "identity": identity, "end": position(end) })),
-    });
+    let data = json!({ "role": "standby", "system": "1", "timeline": 1, "replica": replica, "durable_log": log });
     let sampled = TimestampedHostSample::new(fixture.now, data);
     fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name("h2"), sampled });
 }
@@ -58,6 +60,24 @@ fn restarted_standby_that_may_have_lost_commits_cannot_earn_trust_later() {
 
         sample(&mut fixture, Some(later), position(150), Some(("a", 150)));
         assert_eq!(trusted_incarnation(&fixture), Some("first"), "{case}");
+    }
+}
+
+#[test]
+fn restarted_standby_is_not_trusted_for_fetched_wal() {
+    for (case, replayed, later, expected) in [
+        ("has caught up unseen", 160, "second", "first"),
+        ("has caught up unseen, and restarts again", 160, "third", "first"),
+        ("restores a segment before its own last one", 100, "second", "second"),
+    ] {
+        let mut fixture = replicated("quorum", 0);
+        sample(&mut fixture, Some("first"), position(150), Some(("a", 150)));
+        let fetched = json!({ "identity": "a", "end": position(replayed), "predates_start": false });
+        sample_log(&mut fixture, json!({ "incarnation": "second", "position": position(replayed) }), fetched);
+        assert_eq!(trusted_incarnation(&fixture), Some("first"), "{case}");
+
+        sample(&mut fixture, Some(later), position(160), Some(("a", 160)));
+        assert_eq!(trusted_incarnation(&fixture), Some(expected), "{case}");
     }
 }
 
