@@ -23,6 +23,7 @@ use super::{
             StandbyReplicationState, WalSenderState, find_silent_standbys, has_stalled_commit, is_name_shared,
             read_confirmed_standby_state, read_flush_lsn, read_synchronous_commit, read_wal_senders,
         },
+        subscriptions::find_newest_subscription,
     },
 };
 use crate::{
@@ -136,7 +137,7 @@ async fn query_state(
             format!("{} is primary at {end}; standbys: {}", server.name, descriptions.collect::<Vec<_>>().join(", "));
 
         state.role = PgServerRole::Primary;
-        state.subscriptions_unknown = is_sample;
+        state.asynchronous_subscription = if is_sample { find_newest_subscription(&session).await? } else { None };
         state.commits_stalled = has_stalled_commit(&session).await?;
         let silent = if is_sample { find_silent_standbys(&standbys, &session).await? } else { Vec::new() };
 

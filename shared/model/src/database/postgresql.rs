@@ -142,11 +142,6 @@ impl Database for PostgreSql {
             return;
         };
         let previous = previous.and_then(PgServerState::parse);
-        // The subscription voids a proof, so it must not be forgotten.
-        if let Some(previous) = previous.as_ref().filter(|_| primary.subscriptions_unknown) {
-            data["asynchronous_subscription"] = json!(previous.asynchronous_subscription);
-        }
-
         let previous = previous.filter(|old| old.system == primary.system && old.timeline == primary.timeline);
         let highest = |name: &str| {
             let earlier = previous.as_ref().and_then(|previous| previous.confirmed.get(name).copied());
@@ -433,16 +428,6 @@ mod tests {
             json!({ "role": "primary", "system": "7", "timeline": 2, "synchronous": setting, "taken_ms": 20 });
         changes.as_object().expect("fields").iter().for_each(|(key, value)| data[key] = value.clone());
         data
-    }
-
-    #[test]
-    fn unchecked_subscription_keeps_voiding_the_proof() {
-        let previous = primary("pg2", json!({ "asynchronous_subscription": "feed in shop" }));
-        for is_unknown in [true, false] {
-            let mut data = primary("pg2", json!({ "subscriptions_unknown": is_unknown }));
-            PostgreSql.carry_over(&mut data, Some(&previous));
-            assert_eq!(CommitEvidence::of(&data).asynchronous_subscription.is_some(), is_unknown);
-        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(in crate::pg) const CHECKS: &[Check] = &[
         on_primary: Some(RefusePromotion),
         on_standby: None,
         in_steps: false,
-        method: Read(|on, _| Box::pin(facts::read_subscriptions(on))),
+        method: Read(|on, vitals| Box::pin(facts::read_subscriptions(on, vitals))),
     },
     Check {
         subject: "missing tablespaces",

@@ -14,6 +14,9 @@ use crate::{postgres::PgSession, postmaster::LocalPgServer};
 
 const SUBSCRIPTIONS_QUERY: &str = "SELECT datname::text, quote_ident(subname), subenabled FROM pg_subscription
     JOIN pg_database d ON d.oid = subdbid WHERE subsynccommit ~* '^(off|false|no|0)$' ORDER BY 1, 2";
+/// Each subscription has an origin that is named after its OID.
+const NEWEST_QUERY: &str =
+    "SELECT max(substr(roname, 4)::numeric)::text FROM pg_replication_origin WHERE roname ~ '^pg_[0-9]+$'";
 /// The change must not wait for a standby, because its step may be the one that releases blocked commits.
 const SESSION_SETUP: &str =
     "SET synchronous_commit = local; SET lock_timeout = '1s'; SET default_transaction_read_only = off";
@@ -24,6 +27,13 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// By data directory.
 static LAST_FAILURES: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
+
+/// Names the newest subscription without reading `pg_subscription`. `DROP SUBSCRIPTION` locks that even while its commit
+/// waits for a lost standby, so the vital state cannot depend on it.
+pub async fn find_newest_subscription(session: &PgSession) -> Result<Option<String>, Fault> {
+    let oid: Option<String> = session.row(NEWEST_QUERY, &[]).await?.get(0);
+    Ok(oid.map(|oid| format!("with OID {oid} (not checked)")))
+}
 
 /// The subscriptions that have `synchronous_commit = off`.
 pub struct AsynchronousSubscriptions {

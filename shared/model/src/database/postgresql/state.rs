@@ -58,12 +58,10 @@ pub struct PgServerState {
     pub synchronous_commit: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asynchronous_override: Option<AsynchronousOverride>,
-    /// An enabled subscription with `synchronous_commit = off`, which confirms rows before a standby has them.
+    /// An enabled subscription with `synchronous_commit = off`, which confirms rows before a standby has them. Or
+    /// a subscription whose setting the agent has never been able to read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asynchronous_subscription: Option<String>,
-    /// Whether the agent has yet to check `asynchronous_subscription` on this start of the primary.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub subscriptions_unknown: bool,
     /// Whether `replica.set_synchronous` would alter a subscription, and has not just failed to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub subscriptions_need_update: bool,
