@@ -165,6 +165,8 @@ pub(crate) enum GatedClusterFeature {
     StandbyData,
     /// The leader decides whether the cooldown applies, because only it knows whether the primary's host is lost.
     CooldownByLeader,
+    /// A sample may have up to `STORED_SAMPLE_BYTES_MAX`.
+    LargeSamples,
 }
 
 impl GatedClusterFeature {
@@ -223,7 +225,8 @@ impl GatedClusterFeature {
             | Self::DiscardPermits
             | Self::ScheduleListRemedy
             | Self::StandbyData
-            | Self::CooldownByLeader => FeatureLevel(10),
+            | Self::CooldownByLeader
+            | Self::LargeSamples => FeatureLevel(10),
         }
     }
 }

@@ -23,7 +23,7 @@ use baton_log::RaftLog;
 use baton_model::{
     action::ActionSpec,
     data_loss::{GroupSamples, HostSamples, TimestampedHostSample, format_duration},
-    group::SAMPLE_BYTES_MAX,
+    group::STORED_SAMPLE_BYTES_MAX,
     ids::{GroupName, HostName, MemberName, SampleName},
     outcome::Fault,
     replication::MemberReplicationStatus,
@@ -150,13 +150,13 @@ impl HostStatusPollState {
     }
 }
 
-/// Leaves out the details of a response that is too large to store. Fails if that is not enough.
+/// Leaves out the details of a large response. Fails if it is still too large to store.
 fn limit_size(query: &HostStatusQuery, mut response: TimestampedHostSample) -> Result<TimestampedHostSample, Fault> {
     if let Some(database) = query.action.as_ref().ok().and_then(|own| ActionSpec::of(&own.action).database) {
         database.shrink_if_too_large(&mut response.data);
     }
     let bytes = response.data.to_string().len();
-    if bytes <= SAMPLE_BYTES_MAX {
+    if bytes <= STORED_SAMPLE_BYTES_MAX {
         return Ok(response);
     }
 

@@ -90,7 +90,7 @@ pub trait Database: Debug + Send + Sync {
     /// Adds to a result what the server has forgotten since `previous`, its last result as primary.
     fn carry_over(&self, _data: &mut Value, _previous: Option<&Value>) {}
 
-    /// Drops the least useful parts of a result that is too large to store.
+    /// Drops the least useful parts of a result that exceeds [`SAMPLE_BYTES_MAX`].
     fn shrink(&self, _data: &mut Value) {}
 }
 

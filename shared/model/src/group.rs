@@ -52,7 +52,7 @@ pub use ready::{
 };
 pub use repair::{REPAIR_MEMBER_INPUT, REPAIR_VARIABLES, RepairDefinition, RepairRateLimit};
 pub use replication::{FencingMode, ManagedReplication, SynchronousSettings, SynchronousSite};
-pub use sample::{HostSampleDefinition, SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX};
+pub use sample::{HostSampleDefinition, SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX, STORED_SAMPLE_BYTES_MAX};
 pub use window::{DayOfWeek, MaintenanceWindow, TimeOfDay, TimeZoneName};
 
 /// A group file.

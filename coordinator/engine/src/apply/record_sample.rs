@@ -7,7 +7,7 @@
 use baton_model::{
     data_loss::{HostSamples, TimestampedHostSample},
     database::void_contradicted_proof,
-    group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX},
+    group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX, STORED_SAMPLE_BYTES_MAX},
     ids::{GroupName, HostName, SampleName},
     outcome::Fault,
 };
@@ -36,8 +36,9 @@ pub(super) fn record(
         return reject(format!("the host is not in group {name}"));
     }
     let bytes = sampled.data.to_string().len();
-    if bytes > SAMPLE_BYTES_MAX {
-        return reject(format!("{bytes} bytes exceeds the limit of {SAMPLE_BYTES_MAX}"));
+    let limit = if level.has(GatedClusterFeature::LargeSamples) { STORED_SAMPLE_BYTES_MAX } else { SAMPLE_BYTES_MAX };
+    if bytes > limit {
+        return reject(format!("{bytes} bytes exceeds the limit of {limit}"));
     }
     // Ignore a query result that is older than the stored one; it may come from an earlier leader.
     let stored = group.samples.get(sample).and_then(|hosts| hosts.get(host));

@@ -1,6 +1,6 @@
 //! Invariant: the replicated state stays within its size limits.
 
-use baton_model::group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX};
+use baton_model::group::{SAMPLED_HOSTS_MAX, STORED_SAMPLE_BYTES_MAX};
 
 use crate::{
     level::GatedClusterFeature,
@@ -57,7 +57,7 @@ pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
         let stored = group.samples.values().flat_map(|hosts| hosts.values());
         let samples = stored.clone().flat_map(|stored| stored.as_primary.iter().chain([&stored.latest]));
         if stored.count() > SAMPLED_HOSTS_MAX
-            || samples.into_iter().any(|sample| sample.data.to_string().len() > SAMPLE_BYTES_MAX)
+            || samples.into_iter().any(|sample| sample.data.to_string().len() > STORED_SAMPLE_BYTES_MAX)
         {
             violations.push(format!("{name}: too many samples, or a sample exceeds the size limit"));
         }

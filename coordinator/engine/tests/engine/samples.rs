@@ -6,7 +6,7 @@ use baton_engine::{
 };
 use baton_model::{
     data_loss::{DataLossAcceptance, DataLossEstimate, FailoverHosts, TimestampedHostSample},
-    group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX},
+    group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX, STORED_SAMPLE_BYTES_MAX},
     plan::{ExecutionPlan, RunbookKind},
     time::Moment,
 };
@@ -66,10 +66,20 @@ fn new_replication_samples_do_not_invalidate_plans() {
 }
 
 #[test]
+fn large_sample_is_stored_from_level_10() {
+    for (level, is_stored) in [(9, false), (10, true)] {
+        let mut fixture = EngineFixture::at_level(level);
+        let sampled = TimestampedHostSample::new(fixture.now, Value::String("x".repeat(SAMPLE_BYTES_MAX)));
+        let large = LogCommand::RecordSample { group: group(), sample: name("ag"), host: name("h1"), sampled };
+        assert_eq!(fixture.propose(large) == ProposalResult::Done, is_stored);
+    }
+}
+
+#[test]
 fn invalid_replication_samples_are_rejected() {
     let mut fixture = EngineFixture::new();
     assert_eq!(code(&sample(&mut fixture, "ag", "elsewhere", "PRIMARY")), "BTN-0173");
-    let big = TimestampedHostSample::new(fixture.now, Value::String("x".repeat(SAMPLE_BYTES_MAX)));
+    let big = TimestampedHostSample::new(fixture.now, Value::String("x".repeat(STORED_SAMPLE_BYTES_MAX)));
     let big = LogCommand::RecordSample { group: group(), sample: name("ag"), host: name("h1"), sampled: big };
     assert_eq!(code(&fixture.propose(big)), "BTN-0173");
     let nowhere = LogCommand::RecordSample {

@@ -11,6 +11,7 @@ use crate::{
 };
 
 mod loss;
+mod shrink;
 mod state;
 
 use state::{AvailabilityReplicaState, DatabaseReplicaRow, parse_timestamp_ms};
@@ -63,11 +64,8 @@ impl Database for AvailabilityGroup {
         true
     }
 
-    /// Drops the rows that describe other replicas.
     fn shrink(&self, data: &mut Value) {
-        if let Some(rows) = data.get_mut("databases").and_then(Value::as_array_mut) {
-            rows.retain(|row| row["is_local"] == true);
-        }
+        shrink::shrink(data);
     }
 }
 
@@ -84,13 +82,17 @@ fn cannot_commit(role: ReplicationRole, data: &Value) -> Option<String> {
 }
 
 /// Whether resuming data movement on a secondary would discard writes: a failover suspended one of its databases, whose
-/// log extends past the primary's recovery fork point.
+/// log extends past the primary's recovery fork point. Merged databases have no LSN to disprove that.
 fn has_diverged(replica: &AvailabilityReplicaState, primary: &AvailabilityReplicaState) -> bool {
     replica.suspended().any(|copy| {
         let fork_point = primary.local(&copy.name).and_then(|original| original.fork_point);
-        copy.suspend_reason.as_deref().is_some_and(|reason| SUSPENDED_BY_FAILOVER.contains(&reason))
-            && copy.hardened.zip(fork_point).is_some_and(|(hardened, fork_point)| hardened > fork_point)
+        let is_past_fork = copy.hardened.zip(fork_point).is_some_and(|(hardened, fork_point)| hardened > fork_point);
+        is_suspended_by_failover(copy) && (is_past_fork || replica.is_merged)
     })
+}
+
+fn is_suspended_by_failover(copy: &DatabaseReplicaRow) -> bool {
+    copy.suspend_reason.as_deref().is_some_and(|reason| SUSPENDED_BY_FAILOVER.contains(&reason))
 }
 
 /// Returns the replication position: the log block of the last commit that a primary has written or a secondary has
@@ -186,6 +188,6 @@ fn secondary_state(
 
 /// The databases' names as a list, or `None` if there are none.
 fn join_names<'a>(copies: impl Iterator<Item = &'a DatabaseReplicaRow>) -> Option<String> {
-    let names: Vec<&str> = copies.map(|copy| copy.name.as_str()).collect();
-    (!names.is_empty()).then(|| names.join(", "))
+    const NAMED_MAX: usize = 10;
+    Some(join_truncated(copies.map(|copy| &copy.name), NAMED_MAX)).filter(|names| !names.is_empty())
 }

@@ -1,6 +1,6 @@
 //! MariaDB and MySQL with GTID replication: what the result of `mysql.state` means.
 
-use baton_encoding::join_truncated;
+use baton_encoding::{join_truncated, truncate_bytes, truncate_list};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -25,6 +25,8 @@ pub use state::{
 
 const REJOIN: &str = "run the rejoin runbook";
 const NAMED_OBJECTS_MAX: usize = 5;
+const WARNINGS_MAX: usize = 10;
+const WARNING_BYTES_MAX: usize = 600;
 
 #[derive(Debug)]
 pub struct MySql;
@@ -71,6 +73,14 @@ impl Database for MySql {
         let has_grown = own.find_missing_in(&earlier).next().is_some();
         if !has_grown {
             data["catalog"]["since"] = json!(own.since.min(earlier.since));
+        }
+    }
+
+    /// The agent limits the other lists.
+    fn shrink(&self, data: &mut Value) {
+        if let Some(own) = parse(data) {
+            let warnings = own.warnings.iter().map(|warning| truncate_bytes(warning, WARNING_BYTES_MAX));
+            data["warnings"] = json!(truncate_list(warnings.collect(), WARNINGS_MAX));
         }
     }
 

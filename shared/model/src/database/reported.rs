@@ -30,6 +30,13 @@ impl Database for Reported {
         let cannot_commit = sample.data["cannot_commit"].as_str().map(str::to_owned);
         Some(ServerReport { status, cannot_commit, drawback, ..ServerReport::default() })
     }
+
+    /// Drops the details of each database.
+    fn shrink(&self, data: &mut Value) {
+        if let Some(fields) = data.as_object_mut() {
+            fields.retain(|key, _| key == STATUS_KEY || key == "cannot_commit");
+        }
+    }
 }
 
 fn parse_status(data: &Value) -> Option<ReplicationStatus> {
@@ -82,6 +89,16 @@ mod tests {
 
     fn definitions(major_version: i32, digest: &str) -> Value {
         json!({ "major_version": major_version, "digests": { "table a": digest } })
+    }
+
+    #[test]
+    fn oversized_sample_keeps_the_status() {
+        let vital = sample("standby", &json!({}));
+        let mut data = vital.clone();
+        (0..1000).for_each(|n| data[format!("database{n}")] = json!({ "role": "subscriber" }));
+
+        <dyn Database>::shrink_if_too_large(&Reported { identifies_primary: true }, &mut data);
+        assert_eq!(data, vital);
     }
 
     #[test]

@@ -17,8 +17,10 @@ use crate::{
 /// Maximum number of hosts that a group's periodic status queries (`samples`) may poll, to keep the replicated state
 /// small. A host counts once for each query that runs on it.
 pub const SAMPLED_HOSTS_MAX: usize = 64;
-/// Maximum size of one host's sample, as JSON.
+/// A host's sample that is larger than this, as JSON, loses its details. Below feature level 10, it is not stored.
 pub const SAMPLE_BYTES_MAX: usize = 16 * 1024;
+/// Maximum size of a stored sample. The vital state of some databases grows with their number.
+pub const STORED_SAMPLE_BYTES_MAX: usize = 256 * 1024;
 
 /// A query run regularly on the hosts of one role.
 #[skip_serializing_none]

@@ -15,6 +15,8 @@ pub(super) struct AvailabilityReplicaState {
     pub(super) is_asynchronous: Option<bool>,
     pub(super) connected: Option<bool>,
     pub(super) rows: Vec<DatabaseReplicaRow>,
+    /// Whether one row stands for all databases.
+    pub(super) is_merged: bool,
 }
 
 /// The state of one database on one replica, as reported by the sampled host.
@@ -46,6 +48,7 @@ impl AvailabilityReplicaState {
             role: text(data, "role"),
             is_asynchronous: text(data, "availability_mode").map(|mode| mode != "SYNCHRONOUS_COMMIT"),
             connected: data["connected"].as_bool(),
+            is_merged: data["is_merged"] == true,
             rows: rows.collect::<Option<_>>().ok_or("a database has no name")?,
         })
     }
@@ -66,7 +69,7 @@ impl AvailabilityReplicaState {
     /// Whether the database belongs to the availability group, joined or not. A group file may spell its name in
     /// another case than SQL Server does.
     pub(super) fn lists(&self, name: &str) -> bool {
-        self.rows.iter().any(|row| row.name.to_lowercase() == name.to_lowercase())
+        self.is_merged || self.rows.iter().any(|row| row.name.to_lowercase() == name.to_lowercase())
     }
 
     pub(super) fn unjoined(&self) -> impl Iterator<Item = &DatabaseReplicaRow> {
@@ -79,7 +82,7 @@ impl AvailabilityReplicaState {
 }
 
 impl DatabaseReplicaRow {
-    fn parse(value: &Value) -> Option<Self> {
+    pub(super) fn parse(value: &Value) -> Option<Self> {
         let flag = |key: &str| value.get(key).and_then(Value::as_bool);
         let lsn =
             |key: &str| value.get(key).and_then(Value::as_str).and_then(|digits| digits.trim().parse().ok()).map(Lsn);

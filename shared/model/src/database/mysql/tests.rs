@@ -130,3 +130,13 @@ fn primary_without_acknowledgements_is_blocked_or_asynchronous() {
         assert_eq!((report.blocked_commits.is_some(), report.asynchronous_fallback.is_some()), expected);
     }
 }
+
+#[test]
+fn oversized_sample_keeps_vital_state() {
+    let own = MySqlState { warnings: vec!["x".repeat(5000); 1000], ..replica("a:1-10", "a:1-10") };
+    let mut data = json!(own);
+    <dyn Database>::shrink_if_too_large(&MySql, &mut data);
+
+    assert!(data.to_string().len() <= crate::group::SAMPLE_BYTES_MAX);
+    assert_eq!(MySqlState { warnings: own.warnings.clone(), ..parse(&data).unwrap() }, own);
+}
