@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::Value;
 
+pub mod check_history;
 pub mod context;
 pub mod dns;
 pub mod exec;

@@ -1,21 +1,18 @@
 //! Reads the catalog for a sample: the accounts and stored programs that a replica must share with its primary, and
 //! what would break replication or a rejoin later.
 
-use std::{collections::BTreeMap, time::Duration};
-
+use baton_agent_host::action::check_history::CheckHistories;
 use baton_encoding::join_truncated;
 use baton_model::{
     database::mysql::{MySqlCatalog, MySqlFlavor, MySqlState},
     outcome::Fault,
 };
-use parking_lot::Mutex;
 use serde_json::json;
-use tokio::time::timeout;
 
 use super::{
     admin_privilege,
     client::{Client, NO_QUERY, Row, ServerError},
-    state::USER_SCHEMAS,
+    state::{USER_SCHEMAS, check_key},
 };
 
 /// A larger catalog is not compared, so that the sample can be stored.
@@ -28,37 +25,26 @@ const MYSQL_PASSWORD_TIME: &str = "SELECT UNIX_TIMESTAMP(password_last_changed) 
 const PLACEHOLDER_VIEWS: &str = "SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.views
     WHERE view_definition LIKE '%`baton_invalid_view`.`t`%'";
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct CatalogSample {
     catalog: Option<MySqlCatalog>,
     placeholder_views: Option<String>,
     warnings: Vec<String>,
 }
 
-/// A server's address and port, and whether it is writable.
-type CatalogKey = (String, u16, bool);
-static LAST_SAMPLES: Mutex<BTreeMap<CatalogKey, CatalogSample>> = Mutex::new(BTreeMap::new());
+static CATALOG_CHECKS: CheckHistories<CatalogSample> = CheckHistories::empty();
 
 impl Client<'_> {
-    /// Adds the catalog and its warnings. If the server is slow, the last ones stand: the sample before a switchover has
-    /// little time.
-    pub async fn sample_catalog(self, state: &mut MySqlState, limit: Duration) {
-        let read = timeout(limit, self.read_catalog(state)).await;
+    /// Adds the catalog and its warnings. It waits only briefly, because the sample before a switchover has little time.
+    pub async fn sample_catalog(self, state: &mut MySqlState) -> Result<(), Fault> {
+        let limit = self.context.time_left() / 4;
+        let checked = CATALOG_CHECKS.run(self.context, check_key(state), limit, self.read_catalog(state)).await?;
+        state.warnings.extend(checked.warning(self.host, "accounts and stored programs"));
 
-        let mut samples = LAST_SAMPLES.lock();
-        let last = samples.entry((state.address.clone(), state.port, state.is_writable)).or_default();
-        match read {
-            Ok(Ok(sample)) => *last = sample,
-            // A lock or a shutdown is not worth a failed sample.
-            Ok(Err(fault)) => {
-                tracing::debug!(%fault, "cannot read the catalog");
-                last.catalog = None;
-            }
-            Err(_) => {}
-        }
-        state.catalog.clone_from(&last.catalog);
-        state.placeholder_views.clone_from(&last.placeholder_views);
-        state.warnings.extend_from_slice(&last.warnings);
+        let CatalogSample { catalog, placeholder_views, warnings } = checked.result.unwrap_or_default();
+        (state.catalog, state.placeholder_views) = (catalog, placeholder_views);
+        state.warnings.extend(warnings);
+        Ok(())
     }
 
     /// `state` must have been read before, so that a replica has at least the objects of that position.

@@ -61,7 +61,7 @@ pub(super) enum ServerError {
 }
 
 /// A row by column name, or the result of `SHOW VARIABLES`. The names are in lower case, and in MySQL's current terms.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Row(BTreeMap<String, String>);
 
 impl Row {

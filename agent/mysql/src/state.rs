@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use async_trait::async_trait;
 use baton_agent_host::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, check_history::CheckHistories},
     system::tcp_sockets,
 };
 use baton_model::{
@@ -70,6 +70,13 @@ const MYSQL_LOCK: &str = "SET lock_wait_timeout = 2, @query = IF(@@read_only,
       'DO (SELECT 1 FROM mysql.servers WHERE FALSE FOR UPDATE)');
     PREPARE query FROM @query; EXECUTE query";
 
+/// The rows about the databases, the binary log and the events.
+static DETAIL_CHECKS: CheckHistories<[Vec<Row>; 3]> = CheckHistories::empty();
+
+pub(super) fn check_key(state: &MySqlState) -> String {
+    format!("{} {} {}", state.address, state.port, state.is_writable)
+}
+
 pub(super) fn parse_gtids(client: Client<'_>, text: &str) -> Result<GtidSet, Fault> {
     text.parse().map_err(|error| client.fault(&format!("{error}")))
 }
@@ -131,6 +138,7 @@ impl Client<'_> {
             events: parse_events(&variables, &events),
             sampled_events: None,
             databases: Vec::new(),
+            databases_unknown: false,
             catalog: None,
             placeholder_views: None,
             // MariaDB's rejoin empties the binary log, and writes nothing to it until the restore is complete.
@@ -181,12 +189,18 @@ impl Client<'_> {
             (tables && state.is_writable).then_some(events::EVENTS),
         ];
         if queries != [None; 3] {
-            let [databases, binlog, scheduled] = self.query(queries.map(|query| query.unwrap_or(NO_QUERY))).await?;
+            let (key, limit) = (format!("{} {tables}", check_key(state)), self.context.time_left() / 2);
+            let reading = self.query(queries.map(|query| query.unwrap_or(NO_QUERY)));
+            let checked = DETAIL_CHECKS.run(self.context, key, limit, reading).await?;
+            state.warnings.extend(checked.warning(self.host, "tables, events and binary log filters"));
+            state.databases_unknown = checked.result.is_none();
+
+            let [databases, binlog, scheduled] = checked.result.unwrap_or_default();
             state.sampled_events = events::sample(&scheduled, state.events.is_scheduler_on);
             state.databases = describe_databases(&databases);
             state.has_binlog_filter = binlog.iter().any(|row| row.has_value_under("binlog_"));
         }
-        state.has_own_data &= !state.databases.is_empty();
+        state.has_own_data &= state.databases_unknown || !state.databases.is_empty();
         Ok(())
     }
 
@@ -294,7 +308,7 @@ async fn check(params: &MySqlStateParams, context: &ActionContext) -> Result<(Va
     // Only for a sample, because clients may be waiting for a step.
     if params.tables && context.task().is_none() {
         state.listens_at.extend(tcp_sockets::listeners(state.port));
-        client.sample_catalog(&mut state, context.time_left() / 4).await;
+        client.sample_catalog(&mut state).await?;
     }
 
     let servers = if state.is_writable { &[][..] } else { &params.servers };

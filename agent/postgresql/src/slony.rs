@@ -12,6 +12,7 @@ use baton_model::{
     passwords,
     replication::STATUS_KEY,
 };
+use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use crate::PostgreSql;
@@ -46,7 +47,7 @@ mod verify;
 mod tests;
 
 use node::SlonyNode;
-use state::{connect_and_read_status, read_relations};
+use state::connect_and_read_status;
 
 /// The query that the Horizon DaaS manual uses to verify which Slony node is the origin (section "Promote the Secondary
 /// Service Provider Appliance to Primary"). It is verbatim, except that `@` stands for the schema name.
@@ -103,9 +104,7 @@ impl HostAction<PostgreSql> for SlonyStateParams {
 }
 
 async fn read_state(params: &SlonyStateParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
-    let mut parts = Vec::new();
-    let mut data = serde_json::Map::new();
-    let mut statuses = Vec::new();
+    let mut nodes = Vec::new();
     for node in SlonyNode::all(&params.server, &params.databases, &params.cluster, context).await? {
         let (session, mut view) = connect_and_read_status(&node, context).await?;
         // Mask passwords in Slony's connection strings. This result is stored in the Raft log, and a connection
@@ -113,11 +112,24 @@ async fn read_state(params: &SlonyStateParams, context: &ActionContext) -> Resul
         for path in view.iter_mut().flat_map(|view| &mut view.paths) {
             path.conninfo = passwords::mask_script(&path.conninfo);
         }
-        statuses.push((node.database.clone(), status::read(&session, &node, view.as_ref()).await?));
+        let vital = status::read(&session, &node, view.as_ref()).await?;
+        nodes.push((node, session, view, vital));
+    }
+
+    // The checks come last and run together, so that one that hangs delays nothing else.
+    let checks = nodes
+        .iter()
+        .map(|(node, session, view, vital)| status::check_schema(session, node, view.as_ref(), vital, context));
+    let findings = try_join_all(Vec::from_iter(checks)).await?;
+
+    let mut parts = Vec::new();
+    let mut data = serde_json::Map::new();
+    let mut statuses = Vec::new();
+    for ((node, _, view, _), found) in nodes.into_iter().zip(findings) {
+        statuses.push((node.database.clone(), found.status));
         let role = state::role(view.as_ref());
-        let relations = read_relations(&session, &node).await?;
-        let mut entry = json!({ "role": role, "tables_in_catalogue": relations.iter().filter(|item| item.is_table).count(),
-            "sequences_in_catalogue": relations.iter().filter(|item| !item.is_table).count() });
+        let (tables, sequences) = found.counts.unzip();
+        let mut entry = json!({ "role": role, "tables_in_catalogue": tables, "sequences_in_catalogue": sequences });
         let mut text = role.as_str().to_owned();
         if let Some(view) = &view {
             entry["view"] = serde_json::to_value(view).unwrap_or(Value::Null);

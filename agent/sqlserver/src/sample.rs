@@ -10,7 +10,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_agent_host::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use baton_agent_host::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, check_history::CheckHistory};
 use baton_model::{
     action::mssql::AgSampleParams,
     outcome::{DryRunObservation, Fault},
@@ -46,19 +46,21 @@ async fn take_sample(params: &AgSampleParams, context: &ActionContext) -> Result
     let taken_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis() as u64);
     let state = sessions.read_state_unchecked().await;
     let replica = target_replica(&state)?;
-    let (mut summary, mut data) = (summarize(replica), sample_json(replica, taken_ms));
+    let (summary, mut data) = (summarize(replica), sample_json(replica, taken_ms));
     if let Some(required) = blocking_requirement(replica).filter(|_| replica.role == AvailabilityReplicaRole::Primary) {
         data["unmet_required_secondaries"] = json!(required);
     }
-    match read_log_holders(replica, &mut sessions).await {
-        Ok(holders) if holders.is_empty() => {}
-        Ok(holders) => {
-            let replicas: BTreeSet<&str> = holders.iter().map(|copy| copy.replica.as_str()).collect();
-            let databases: BTreeSet<&str> = holders.iter().map(|copy| copy.database.as_str()).collect();
-            data["log_truncation_blocked"] = json!({ "replicas": replicas, "databases": databases });
-        }
-        // Keep the replication status, because the data-loss estimate depends on it.
-        Err(fault) => summary.push_str(&format!("; cannot check log truncation: {}", fault.message)),
+
+    // Keep the replication status, because the data-loss estimate depends on it.
+    let mut checked = CheckHistory::default();
+    checked.run(context.time_left() / 2, read_log_holders(replica, &mut sessions)).await;
+    if let Some(warning) = checked.warning(&replica.name, "log truncation") {
+        data["warning"] = json!(warning);
+    }
+    if let Some(holders) = checked.result.filter(|holders| !holders.is_empty()) {
+        let replicas: BTreeSet<&str> = holders.iter().map(|copy| copy.replica.as_str()).collect();
+        let databases: BTreeSet<&str> = holders.iter().map(|copy| copy.database.as_str()).collect();
+        data["log_truncation_blocked"] = json!({ "replicas": replicas, "databases": databases });
     }
     Ok((summary, data))
 }

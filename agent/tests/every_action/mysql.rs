@@ -1,16 +1,22 @@
 //! Test cases for MariaDB and MySQL. Each action depends on the ones before it, so whole procedures are repeated, with
 //! the agent killed in every step.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use async_trait::async_trait;
+use baton_action_kit::ActionTestFixture;
 use baton_agent::executor::failpoints::Failpoint;
 use baton_lab::{
     horizon::LoopbackAddressRange,
     mariadb::{self, Flavor, MariaDbServer},
     processes::TestProcessRegistry,
 };
-use baton_model::outcome::TaskOutcome;
+use baton_model::{
+    action::Action,
+    database::{Database, mysql::MySql},
+    outcome::TaskOutcome,
+    replication::ReplicationRole,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -191,4 +197,23 @@ async fn clone_is_repeated_after_crash(choose_rejoin: &'static str, disconnect: 
     let params = json!({ "source": source["source"], "options": { "output": ", SOURCE_SSL=1" } });
     pair.perform(&agent, 1, clone, params, Failpoint::Acted).await;
     assert_eq!(pair.perform(&agent, 1, choose_rejoin, source, Failpoint::Received).await["method"], "follow");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sample_survives_diagnostics_that_fail_or_hang() {
+    let (fixture, pair) = (ActionTestFixture::new(), ServerPair::start(Flavor::MariaDb));
+    let mut params = pair.with_server(1, json!({ "tables": true }));
+    let client = params["server"]["client"].clone();
+
+    for fault in ["exit 1", "exec sleep 600"] {
+        let script = format!(r#"sql=$(cat); case $sql in *"AS size"*) {fault};; esac; exec {client} "$@" <<< "$sql""#);
+        params["server"]["client"] = json!(fixture.script("client", &script));
+        let action = baton_agent_actions::bind(&Action::parse("mysql.state", &params).expect("parameters"));
+        let context = fixture.sample_context(Duration::from_secs(10));
+        let data = action.expect("an action").act(&context).await.expect("a sample").data;
+
+        let status = <dyn Database>::status(&MySql, &"h2".parse().expect("a name"), &data, None).expect("a status");
+        assert_eq!((status.role, status.objects_unknown), (ReplicationRole::Standby, true), "{fault}");
+        assert_eq!(status.warnings.iter().filter(|own| own.starts_with("not checked")).count(), 2, "{status:?}");
+    }
 }

@@ -221,6 +221,20 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn sample_survives_a_locked_table() {
+        let fixture = SlonyFixture::replicated().await;
+        let locker = fixture.b.client("fdb").await;
+        locker.batch_execute("CREATE TABLE scratch (id int)").await.expect("a table");
+        locker.batch_execute("BEGIN; LOCK scratch").await.expect("a lock");
+
+        let context = fixture.context(CancellationToken::new(), Duration::from_secs(10));
+        let action = SlonyFixture::action("slony.state", json!({ "server": fixture.b.server() }));
+        let status = action.act(&context).await.expect("a sample").data["replication"].take();
+        assert_eq!((&status["role"], &status["objects_unknown"]), (&json!("standby"), &json!(true)), "{status}");
+        assert_eq!(status["warnings"].to_string().matches("not checked on").count(), 1, "{status}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn slony_drop_is_retried_after_deadlock() {
         let fixture = SlonyFixture::replicated().await;
         let b = &fixture.b;

@@ -4,14 +4,14 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
-use baton_agent_host::action::ActionContext;
+use baton_agent_host::action::{ActionContext, check_history::CheckHistory};
 use baton_model::{
     database::{PgServerRole, PgServerState},
     outcome::Fault,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 pub(super) use self::table::CHECKS;
 use super::server::{ConnectedServer, open_session};
@@ -28,10 +28,6 @@ mod tests;
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Half of a sample's timeout.
 const ALL_CHECKS_TIMEOUT: Duration = Duration::from_millis(2500);
-/// A check that has hung is left out for this long, times the number of its failures. It would delay every sample, and
-/// each attempt may keep a connection slot.
-const PAUSE_AFTER_HANG: Duration = Duration::from_secs(3);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// What follows from a finding. Only lost commits or a failed promotion may refuse a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,20 +73,11 @@ pub(super) struct Check {
     method: CheckMethod,
 }
 
-#[derive(Clone, Default)]
-struct CheckHistory {
-    result: Option<CheckResult>,
-    /// The failures since that result.
-    failures: u32,
-    reason: String,
-    paused_until: Option<Instant>,
-}
-
 /// What is known about one start of a server in one role.
 #[derive(Default)]
 struct ServerHistory {
     identity: Option<(i32, u64, bool)>,
-    checks: BTreeMap<&'static str, CheckHistory>,
+    checks: BTreeMap<&'static str, CheckHistory<CheckResult>>,
 }
 
 /// By data directory.
@@ -124,23 +111,6 @@ impl Check {
     }
 }
 
-impl CheckHistory {
-    fn record_failure(&mut self, reason: &str) {
-        self.failures += 1;
-        reason.clone_into(&mut self.reason);
-    }
-
-    fn apply(&self, subject: &str, state: &mut PgServerState) {
-        if let Some(result) = &self.result {
-            result(state);
-        }
-        // A single failure is usual while a server shuts down.
-        if self.result.is_none() || self.failures > 1 {
-            state.not_checked.insert(subject.to_owned(), self.reason.clone());
-        }
-    }
-}
-
 /// Adds the findings of those `checks` that apply to a running server. `state` has its vital state.
 pub(super) async fn run_checks(
     checks: &[Check],
@@ -160,31 +130,22 @@ pub(super) async fn run_checks(
     for check in checks.iter().filter(|check| check.in_steps || context.task().is_none()) {
         let Some(effect) = (if is_primary { check.on_primary } else { check.on_standby }) else { continue };
         let history = known.entry(check.subject).or_default();
-        let started = Instant::now();
-
-        if started >= end {
-            history.record_failure("the other checks took too long");
-        } else if history.paused_until.is_none_or(|until| until <= started) {
-            let attempt = async {
-                // A session is reused only after a success, because a query may still hang in it.
-                let own = match session.take() {
-                    Some(own) => own,
-                    None => open_session(server, status, context).await?,
-                };
-                let result = check.run(effect, CheckedServer { server, status, session: &own, context }, state).await?;
-                session = Some(own);
-                Ok::<_, Fault>(result)
+        let attempt = async {
+            // A session is reused only after a success, because a query may still hang in it.
+            let own = match session.take() {
+                Some(own) => own,
+                None => open_session(server, status, context).await?,
             };
-            match timeout_at(end.min(started + CHECK_TIMEOUT), attempt).await {
-                Ok(Ok(result)) => *history = CheckHistory { result: Some(result), ..CheckHistory::default() },
-                Ok(Err(fault)) => history.record_failure(fault.message.trim_end_matches('.')),
-                Err(_) => {
-                    history.record_failure("it timed out");
-                    history.paused_until = Some(Instant::now() + PAUSE_MAX.min(PAUSE_AFTER_HANG * history.failures));
-                }
-            }
+            let result = check.run(effect, CheckedServer { server, status, session: &own, context }, state).await?;
+            session = Some(own);
+            Ok(result)
+        };
+        history.run(CHECK_TIMEOUT.min(end.saturating_duration_since(Instant::now())), attempt).await;
+
+        if let Some(result) = &history.result {
+            result(state);
         }
-        history.apply(check.subject, state);
+        state.not_checked.extend(history.failure().map(|reason| (check.subject.to_owned(), reason.to_owned())));
     }
     HISTORIES.lock().insert(server.data.clone(), ServerHistory { identity, checks: known });
 }

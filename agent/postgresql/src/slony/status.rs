@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use baton_agent_host::action::{ActionContext, check_history::CheckHistories};
 use baton_encoding::truncate_list;
 use baton_model::{
     digest::Digest,
@@ -19,7 +20,7 @@ use super::{
         ReplicationSetCoverage, abbreviate, describe_read_only_tables, describe_stale_tables, describe_unlogged_tables,
     },
     node::SlonyNode,
-    state::{SET_ID, SlonyNodeRole, SlonyNodeStatus, read_set_members},
+    state::{SET_ID, SlonyNodeRole, SlonyNodeStatus, read_relations, read_set_members},
 };
 use crate::{large_objects, postgres::PgSession, table_definitions};
 
@@ -30,7 +31,17 @@ const LISTED_MAX: usize = 20;
 /// so a longer gap indicates an outage.
 const SYNC_INTERVAL_MAX_S: f64 = 15.0;
 
-/// Reads the status of one database.
+/// What a database's catalog adds to its status. A lock on any of its tables may delay the queries.
+#[derive(Clone, Default)]
+pub(super) struct SchemaFindings {
+    pub status: ReplicationStatus,
+    /// The numbers of tables and of sequences.
+    pub counts: Option<(usize, usize)>,
+}
+
+static SCHEMA_CHECKS: CheckHistories<SchemaFindings> = CheckHistories::empty();
+
+/// Reads the vital status of one database.
 pub(super) async fn read(
     session: &PgSession,
     node: &SlonyNode,
@@ -55,6 +66,68 @@ pub(super) async fn read(
             return Ok(ReplicationStatus { state: ReplicationState::Broken, reason, ..status });
         }
     }
+    if view.is_origin() {
+        if view.slons == 0 {
+            status.warnings.push(format!("no slon is running for {database}"));
+        }
+        if view.role() == SlonyNodeRole::OriginLocked {
+            status.warnings.push(format!("the replication set of {database} is locked, so writes are rejected"));
+        }
+        return Ok(status);
+    }
+    (status.state, status.reason) = if view.slons == 0 {
+        (ReplicationState::Paused, format!("no slon is running for {database}. Start it"))
+    } else if !origin_slon_is_connected(session, view).await? {
+        (ReplicationState::Disconnected, format!("the origin's slon is not connected to {database}"))
+    } else {
+        (ReplicationState::Replicating, String::new())
+    };
+    status.lag = lag(session, node, view).await?;
+    Ok(status)
+}
+
+/// Adds the findings about the schema to a `vital` status. The session is not usable afterwards.
+pub(super) async fn check_schema(
+    session: &PgSession,
+    node: &SlonyNode,
+    view: Option<&SlonyNodeStatus>,
+    vital: &ReplicationStatus,
+    context: &ActionContext,
+) -> Result<SchemaFindings, Fault> {
+    // Only an origin or an active subscriber knows the members of the set.
+    let view = view.filter(|view| view.set().is_some() && vital.state != ReplicationState::Broken);
+    let key = format!("{node} {:?}", view.map(SlonyNodeStatus::is_origin));
+    let reading = Box::pin(read_schema(session, node, view));
+    let checked = SCHEMA_CHECKS.run(context, key, context.time_left() * 3 / 4, reading).await?;
+
+    let (warning, objects_unknown) = (checked.warning(&node.label(), "tables and sequences"), checked.result.is_none());
+    let SchemaFindings { status: found, counts } = checked.result.unwrap_or_default();
+    let worse = if found.state == ReplicationState::Broken { &found } else { vital };
+    let status = ReplicationStatus {
+        role: vital.role,
+        upstream: vital.upstream.clone(),
+        mode: vital.mode,
+        lag: vital.lag,
+        state: worse.state,
+        reason: worse.reason.clone(),
+        warnings: found.warnings.iter().chain(&vital.warnings).cloned().chain(warning).collect(),
+        objects_unknown,
+        ..found
+    };
+    Ok(SchemaFindings { status, counts })
+}
+
+async fn read_schema(
+    session: &PgSession,
+    node: &SlonyNode,
+    view: Option<&SlonyNodeStatus>,
+) -> Result<SchemaFindings, Fault> {
+    let relations = read_relations(session, node).await?;
+    let tables = relations.iter().filter(|item| item.is_table).count();
+    let counts = Some((tables, relations.len() - tables));
+    let (database, mut status) = (&node.database, ReplicationStatus::default());
+    let Some(view) = view else { return Ok(SchemaFindings { status, counts }) };
+
     let coverage = ReplicationSetCoverage::read(session, node, view).await?;
     status.not_replicated = coverage.describe_not_replicated(database).collect();
     let columns = read_columns(session, node).await?;
@@ -67,48 +140,26 @@ pub(super) async fn read(
         let tables = abbreviate(&coverage.empty_keyless);
         status.warnings.push(format!("{database} has empty tables that are not replicated (no primary key): {tables}"));
     }
+
     if view.is_origin() {
         status.unusable_data = describe_read_only_tables(session, node).await?;
         status.warnings.extend(describe_stale_tables(session, node).await?);
         status.warnings.extend(describe_unlogged_tables(session, node).await?);
-        if view.slons == 0 {
-            status.warnings.push(format!("no slon is running for {database}"));
-        }
-        if view.role() == SlonyNodeRole::OriginLocked {
-            status.warnings.push(format!("the replication set of {database} is locked, so writes are rejected"));
-        }
-        return Ok(status);
+    } else if let Some(reason) = describe_broken_subscriber(database, &coverage) {
+        (status.state, status.reason) = (ReplicationState::Broken, reason);
     }
-    (status.state, status.reason) = subscriber_state(session, database, view, &coverage).await?;
-    status.lag = lag(session, node, view).await?;
-    Ok(status)
+    Ok(SchemaFindings { status, counts })
 }
 
-async fn subscriber_state(
-    session: &PgSession,
-    database: &str,
-    view: &SlonyNodeStatus,
-    coverage: &ReplicationSetCoverage,
-) -> Result<(ReplicationState, String), Fault> {
-    Ok(if !coverage.missing.is_empty() {
-        let missing = abbreviate(&coverage.missing);
-        (
-            ReplicationState::Broken,
-            format!(
-                "{database} is missing {missing} from the replication set. Create it if the primary has it, then rejoin"
-            ),
-        )
-    } else if !coverage.writable.is_empty() {
-        let tables = abbreviate(&coverage.writable);
-        let reason = format!("{database} may have diverged: Slony's trigger does not protect {tables}. Rejoin it");
-        (ReplicationState::Broken, reason)
-    } else if view.slons == 0 {
-        (ReplicationState::Paused, format!("no slon is running for {database}. Start it"))
-    } else if !origin_slon_is_connected(session, view).await? {
-        (ReplicationState::Disconnected, format!("the origin's slon is not connected to {database}"))
-    } else {
-        (ReplicationState::Replicating, String::new())
-    })
+fn describe_broken_subscriber(database: &str, coverage: &ReplicationSetCoverage) -> Option<String> {
+    let (missing, writable) = (abbreviate(&coverage.missing), abbreviate(&coverage.writable));
+    if !missing.is_empty() {
+        return Some(format!(
+            "{database} is missing {missing} from the replication set. Create it if the primary has it, then rejoin"
+        ));
+    }
+    (!writable.is_empty())
+        .then(|| format!("{database} may have diverged: Slony's trigger does not protect {writable}. Rejoin it"))
 }
 
 /// Whether the origin's slon daemon has a session on this node. Without that daemon, the origin creates no SYNC events.
@@ -180,6 +231,7 @@ pub(super) fn combine(databases: &[(String, ReplicationStatus)]) -> ReplicationS
     let mut combined = ReplicationStatus {
         lag: statuses().filter_map(|status| status.lag).max(),
         objects: statuses().flat_map(|status| status.objects.clone()).collect(),
+        objects_unknown: statuses().any(|status| status.objects_unknown),
         columns: statuses().flat_map(|status| status.columns.clone()).collect(),
         definitions: table_definitions::combine(statuses().filter_map(|status| status.definitions.as_ref())),
         not_replicated: truncate_list(

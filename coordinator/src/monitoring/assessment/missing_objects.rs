@@ -12,8 +12,8 @@ pub(super) fn add_missing_objects(standby: &mut ReplicationStatus, primary: Opti
     else {
         return;
     };
-    let missing = primary.objects.difference(&standby.objects).chain(&primary.not_replicated);
-    standby.not_replicated.extend(missing.cloned().collect::<Vec<_>>());
+    let missing = primary.objects.difference(&standby.objects).filter(|_| !standby.objects_unknown);
+    standby.not_replicated.extend(missing.chain(&primary.not_replicated).cloned().collect::<Vec<_>>());
 
     let differs = |(table, digest): &(&String, &String)| standby.columns.get(*table).is_some_and(|own| own != *digest);
     let changed = primary.columns.iter().filter(differs).map(|(table, _)| format!("a column change of {table}"));

@@ -222,6 +222,14 @@ fn standby_lag_accumulated_during_primary_outage_is_ignored() {
 }
 
 #[test]
+fn standby_whose_objects_are_not_checked_is_ready() {
+    let primary = json!({ "replication": { "role": "primary", "objects": ["table a"] } });
+    let standby = json!({ "replication": { "role": "standby", "state": "replicating", "objects_unknown": true } });
+    let rounds = [(1, json!({}), json!({}))];
+    assert_eq!(assess_standby(&Reported { identifies_primary: true }, [&primary, &standby], &rounds).problem, None);
+}
+
+#[test]
 fn user_defined_expressions_determine_whether_standby_is_ready() {
     use StandbyProblem::*;
     let sample: baton_model::group::HostSampleDefinition = serde_json::from_value(json!({

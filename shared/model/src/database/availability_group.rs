@@ -45,6 +45,7 @@ impl Database for AvailabilityGroup {
         let parse = |data| AvailabilityReplicaState::parse(data).ok();
         let (replica, primary) = (parse(sample.data)?, sample.primary.and_then(parse));
         let mut status = status(&replica, primary.as_ref());
+        status.warnings.extend(sample.data["warning"].as_str().map(str::to_owned));
         let absent = sample.databases.iter().filter(|name| !replica.lists(name));
         status.not_replicated.extend(absent.map(|name| format!("database {name}")));
         let is_outside_group = sample.databases.iter().any(|name| !primary.as_ref().unwrap_or(&replica).lists(name));

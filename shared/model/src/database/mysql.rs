@@ -51,6 +51,7 @@ impl Database for MySql {
         let status = ReplicationStatus {
             positions: [("position".to_owned(), own.position().count())].into(),
             objects: own.databases.iter().map(|database| format!("Database: {database}")).collect(),
+            objects_unknown: own.databases_unknown,
             warnings: own.warnings.iter().cloned().chain(describe_denied_kill(&own)).collect(),
             database_problems: describe_placeholder_views(&own).into_iter().collect(),
             ..ReplicationStatus::default()

@@ -46,6 +46,9 @@ pub struct ReplicationStatus {
     /// primary.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub objects: BTreeSet<String>,
+    /// Whether the check that lists `objects` has never succeeded. They are then not compared.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub objects_unknown: bool,
     /// A digest of the column definitions of each table, or of several. Set only if the replication technology does not
     /// carry schema changes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

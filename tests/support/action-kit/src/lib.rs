@@ -99,14 +99,30 @@ impl ActionTestFixture {
             }),
             directory: Some(task),
             run_directory: (!self.is_dry_run).then_some(run_directory),
+            progress: Some(progress),
+            ..self.sample_options(timeout)
+        });
+        (context.expect("a context"), notes)
+    }
+
+    /// The context of a sample, which belongs to no task.
+    #[allow(dead_code, reason = "baton-agent-host includes this file in its tests")]
+    pub fn sample_context(&self, timeout: Duration) -> ActionContext {
+        ActionContext::new(self.sample_options(timeout)).expect("a context")
+    }
+
+    fn sample_options(&self, timeout: Duration) -> ActionContextOptions {
+        ActionContextOptions {
+            task: None,
+            directory: None,
+            run_directory: None,
             policy: Arc::new(Policy::parse(Path::new("/policy"), self.policy).expect("a policy")),
             secrets: Arc::new(StaticSecretProvider(self.secrets.clone())),
             host: self.host.clone(),
             timeout,
             cancel: self.cancel.clone(),
-            progress: Some(progress),
-        });
-        (context.expect("a context"), notes)
+            progress: None,
+        }
     }
 }
 

@@ -93,6 +93,9 @@ pub struct MySqlState {
     /// Each database with its number of tables, or a checksum of them all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<String>,
+    /// Whether a sample could not read them, and never has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub databases_unknown: bool,
     /// Absent if the login cannot read it, or if it is too large for a sample.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catalog: Option<MySqlCatalog>,
