@@ -3,9 +3,15 @@
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use baton_action_kit::ActionTestFixture;
-use baton_model::action::pg::PgServer;
+use baton_agent_host::action::HostAction;
+use baton_model::{
+    action::{pg::PgServer, replica::ReplicaStatusParams},
+    database::{CommitEvidence, Database, PostgreSql, ServerReport, ServerSample},
+    group::SAMPLE_BYTES_MAX,
+    replication::{ReplicaState, ReplicationState},
+};
 use baton_test_kit::{postgresql::PostgresDataDirectory, repository};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{CheckMethod::Find, *};
 use crate::pg::server::find_and_inspect;
@@ -29,13 +35,37 @@ impl RunningServer {
         Self { directory, fixture }
     }
 
-    /// Runs the checks as a step does, and returns the state with their findings.
-    async fn check(&self, checks: &[Check]) -> PgServerState {
-        let location: PgServer =
-            serde_json::from_value(json!({ "data": self.directory.path, "service": "unused" })).expect("a server");
-        let context = self.fixture.context("1", Duration::from_secs(30));
+    fn location(&self) -> Value {
+        json!({ "data": self.directory.path, "service": "unused" })
+    }
+
+    async fn connect(&self) -> (LocalPgServer, LocalPgServerStatus, PgSession) {
+        let location: PgServer = serde_json::from_value(self.location()).expect("a server");
+        let context = self.fixture.context("1", Duration::from_secs(120));
         let (server, status) = find_and_inspect(&location, &context).await.expect("a status");
         let session = open_session(&server, &status, &context).await.expect("a session");
+        (server, status, session)
+    }
+
+    /// Samples the server as an agent that has just started.
+    async fn sample(&self) -> Value {
+        HISTORIES.lock().remove(&self.directory.path);
+        let params: ReplicaStatusParams =
+            serde_json::from_value(json!({ "server": self.location() })).expect("parameters");
+        params.act(&self.fixture.sample_context(Duration::from_secs(30))).await.expect("a sample").data
+    }
+
+    fn restart_with(&self, setting: &str) {
+        self.directory.pg_ctl(&["stop", "-m", "fast"]).output().expect("it stops");
+        fs::write(self.directory.path.join("postgresql.auto.conf"), format!("fsync = on\n{setting}\n"))
+            .expect("written");
+        self.directory.start().expect("it starts");
+    }
+
+    /// Runs the checks as a step does, and returns the state with their findings.
+    async fn check(&self, checks: &[Check]) -> PgServerState {
+        let (server, status, session) = self.connect().await;
+        let context = self.fixture.context("1", Duration::from_secs(30));
 
         let mut state = PgServerState { role: PgServerRole::Primary, ..PgServerState::default() };
         run_checks(checks, &server, &status, session, &context, &mut state).await;
@@ -82,6 +112,88 @@ async fn finding_stands_while_its_check_fails() {
     for is_reported in [false, true] {
         let state = server.check(&failing).await;
         assert_eq!((state.warnings, !state.not_checked.is_empty()), (vec!["found".to_owned()], is_reported));
+    }
+}
+
+fn read(data: &Value, primary: Option<&Value>) -> ServerReport {
+    let host = "pg2".parse().expect("a name");
+    PostgreSql.read(&ServerSample { host: &host, data, primary, peers: &[], databases: &[] }).expect("a report")
+}
+
+fn broken_methods() -> [(&'static str, CheckMethod); 3] {
+    [
+        ("fails", Find(|on| Box::pin(query(on, "SELECT no_such_function()")))),
+        ("hangs", Find(|_| Box::pin(std::future::pending()))),
+        ("overflows", Find(|_| Box::pin(async { Err(Fault::new(btn::PG_UNEXPECTED_STATE, "x".repeat(100_000), "")) }))),
+    ]
+}
+
+/// Asserts on all that the coordinators take from a sample to release commits, and to accept a failover's target.
+#[tokio::test]
+async fn no_broken_check_hides_blocked_commits_or_refuses_a_failover() {
+    let running = RunningServer::start();
+    let primary = json!({
+        "role": "primary", "system": "7", "timeline": 1, "wal": 9, "synchronous": "ANY 1 (pg2)",
+        "replica": { "is_primary": true, "incarnation": "first" },
+    });
+    let standby = json!({
+        "role": "standby", "system": "7", "timeline": 1, "wal": 9, "replayed": 9, "upstream": "pg1:5432",
+        "streaming": true, "replica": { "is_streaming": true, "incarnation": "first" },
+    });
+
+    for row in CHECKS {
+        for (fault, method) in broken_methods() {
+            let (broken, case) = ([Check { method, ..*row }], format!("{} {fault}", row.subject));
+            let mut samples = [primary.clone(), standby.clone()];
+            for (data, effect) in samples.iter_mut().zip([row.on_primary, row.on_standby]) {
+                let (server, status, session) = running.connect().await;
+                let context = running.fixture.sample_context(Duration::from_millis(200));
+                let mut state = PgServerState::parse(data).expect("a state");
+                HISTORIES.lock().remove(&server.data);
+                run_checks(&broken, &server, &status, session, &context, &mut state).await;
+                assert_eq!(state.not_checked.contains_key(row.subject), effect.is_some(), "{case}");
+
+                let vitals = ReplicaState::from_result(data);
+                *data = json!(state);
+                <dyn Database>::shrink_if_too_large(&PostgreSql, data);
+                assert!(data.to_string().len() <= SAMPLE_BYTES_MAX, "{case}");
+                assert_eq!(ReplicaState::from_result(data), vitals, "{case}");
+            }
+
+            let [primary, standby] = &samples;
+            assert!(read(primary, None).blocked_commits.is_some(), "{case}");
+            assert_eq!(CommitEvidence::of(primary).asynchronous_subscription, None, "{case}");
+            let target = read(standby, Some(primary));
+            assert_eq!((target.status.state, target.cannot_take_over), (ReplicationState::Replicating, None), "{case}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn unchecked_subscription_counts_as_asynchronous() {
+    let server = RunningServer::start();
+    let (_, _, session) = server.connect().await;
+    let create = "CREATE SUBSCRIPTION feed CONNECTION '' PUBLICATION feed WITH (connect = false)";
+    let lock = ["BEGIN", "LOCK pg_subscription"];
+
+    for (statements, expected) in [(&lock[..], false), (&["COMMIT", create], false), (&lock, true)] {
+        for statement in statements {
+            session.rows(statement, &[]).await.expect("it succeeds");
+        }
+        let found = CommitEvidence::of(&server.sample().await).asynchronous_subscription;
+        assert_eq!(found.is_some(), expected, "{statements:?}: {found:?}");
+    }
+}
+
+#[tokio::test]
+async fn restored_wal_does_not_predate_the_start() {
+    let server = RunningServer::start();
+    fs::write(server.directory.path.join("standby.signal"), "").expect("written");
+
+    for (setting, expected) in [("", true), ("restore_command = 'cp -p pg_wal/%f %p'", false)] {
+        server.restart_with(setting);
+        let log = CommitEvidence::of(&server.sample().await).durable_log.expect("a durable log");
+        assert_eq!(log.predates_start, expected, "{setting}");
     }
 }
 
