@@ -1,14 +1,14 @@
-//! Decides whether a run may start. The check happens before any service is stopped. It applies to runs started by
-//! operators, schedules, drills and automatic failover, and to the periodic readiness check.
-//!
-//! This file queries the hosts, [`observation`] derives the evidence, and [`decision`] evaluates it.
+//! Gathers the evidence for [`baton_decision::admission`], which decides whether a run may start.
 
 use std::time::Duration;
 
+use baton_decision::{
+    admission::{GroupObservation, RunAdmissionDecision, RunAdmissionEvidence, prechecks},
+    failover::targets::find_failed_targets,
+};
 use baton_engine::command::TaskSelector;
 use baton_log::RaftLog;
 use baton_model::{
-    data_loss::GroupSamples,
     ids::{GroupName, HostName, MemberName, RunId},
     outcome::Fault,
     plan::{ExecutionPlan, RunbookKind},
@@ -26,23 +26,11 @@ use crate::{
     views::health,
 };
 
-pub mod consent;
-mod decision;
-mod maintenance;
-mod observation;
-pub mod plan_checks;
 pub mod dry_run;
-pub mod readiness;
 pub mod readiness_task;
-pub mod role_drift;
 pub mod validate_runbooks;
-pub mod automatic_plan;
-pub mod permanent_slots;
-pub mod unattended_promotion;
 
-pub use decision::{RunAdmissionDecision, RunTrigger};
-use decision::{RunAdmissionEvidence, decide, needs_ready_target};
-pub use observation::GroupObservation;
+pub use baton_decision::admission::{RunTrigger, consent, permanent_slots, plan_checks, readiness, role_drift};
 
 /// How long the target of a planned switchover may take to reach the primary's current replication position.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,7 +50,7 @@ pub struct RunAdmissionChecker<'a> {
 impl RunAdmissionChecker<'_> {
     /// Decides whether the run may start from the cached replication samples, without querying any host.
     pub fn check_cached(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> RunAdmissionDecision {
-        decide(plan, trigger, &self.evidence(plan, trigger, &[]))
+        self.evidence(plan, trigger, &[]).decide(plan, trigger)
     }
 
     /// Decides whether a previewed plan could start. Refreshes the replication samples first. If `dry_run` is true,
@@ -70,8 +58,7 @@ impl RunAdmissionChecker<'_> {
     pub async fn preview(&self, plan: &ExecutionPlan, dry_run: bool) -> (RunAdmissionDecision, Vec<TaskDryRunResult>) {
         let observe = async { if dry_run { dry_run::all_steps(self.sessions, plan).await } else { Vec::new() } };
         let (observations, ()) = tokio::join!(observe, self.refresh(plan, RunTrigger::Operator));
-        let mut decision =
-            decide(plan, RunTrigger::Operator, &self.evidence(plan, RunTrigger::Operator, &observations));
+        let mut decision = self.evidence(plan, RunTrigger::Operator, &observations).decide(plan, RunTrigger::Operator);
         decision.blockers.extend(self.check_adopted_member(plan).await);
         decision.warnings.extend(self.missing_endpoint_warning(plan));
         (decision, observations)
@@ -88,21 +75,18 @@ impl RunAdmissionChecker<'_> {
     pub async fn check_start(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> RunAdmissionDecision {
         let known = self.evidence(plan, trigger, &[]);
         if known.state_refusal.is_some() {
-            return decide(plan, trigger, &known);
+            return known.decide(plan, trigger);
         }
         let after_transfer = trigger == RunTrigger::Scheduled { must_complete: true };
         let (observations, ()) =
             tokio::join!(dry_run::before_start(self.sessions, plan, after_transfer), self.refresh(plan, trigger));
         let mut evidence = self.evidence(plan, trigger, &observations);
-        let must_catch_up = plan.kind == RunbookKind::Planned && needs_ready_target(plan, &evidence);
-        if must_catch_up && dry_run::precheck_refusal(plan, &observations).is_none() {
+        if evidence.awaits_catch_up(plan) {
             let caught_up = self.wait_for_catch_up(plan).await;
-            evidence = RunAdmissionEvidence {
-                missed_catch_up: (!caught_up).then_some(CATCH_UP_TIMEOUT),
-                ..self.evidence(plan, trigger, &observations)
-            };
+            evidence = self.evidence(plan, trigger, &observations);
+            evidence.missed_catch_up = (!caught_up).then_some(CATCH_UP_TIMEOUT);
         }
-        let mut decision = decide(plan, trigger, &evidence);
+        let mut decision = evidence.decide(plan, trigger);
         decision.blockers.extend(self.check_adopted_member(plan).await);
         decision
     }
@@ -122,7 +106,7 @@ impl RunAdmissionChecker<'_> {
             ..start_steps::plan_start(&stored, &group, member)?
         };
         let mut refusal =
-            dry_run::precheck_refusal(&start, &dry_run::before_start(self.sessions, &start, false).await)?;
+            prechecks::precheck_refusal(&start, &dry_run::before_start(self.sessions, &start, false).await)?;
         refusal.remedy += &format!(
             " To adopt it anyway, first run \"baton-agent take-control {} --force --reason …\" there.",
             plan.group
@@ -221,21 +205,21 @@ impl RunAdmissionChecker<'_> {
 
     /// Returns what the leader knows about the group's hosts, without querying them.
     pub fn observe(&self, name: &GroupName) -> GroupObservation {
-        let (connected, emergency, is_managed) = self.log.with(|replica| {
+        let (connected, emergency) = self.log.with(|replica| {
             let Some(group) = replica.state.groups.get(name) else { return Default::default() };
             let hosts = group.definition.hosts.iter().filter(|host| silence::is_responsive(group, self.sessions, host));
             let emergency = group.definition.hosts.iter().filter(|host| {
                 group.emergency.contains_key(*host) || self.sessions.emergency_control(host, name).flatten().is_some()
             });
-            (hosts.cloned().collect(), emergency.cloned().collect(), group.definition.replication.is_some())
+            (hosts.cloned().collect(), emergency.cloned().collect())
         });
         GroupObservation {
             drift: self.sampler.drift(name),
             replication: self.sampler.replication(name),
-            samples: if is_managed { self.sampler.samples(name) } else { GroupSamples::default() },
+            samples: self.sampler.samples(name),
             connected,
             emergency,
-            failed_targets: self.log.with(|replica| automatic_plan::find_failed_targets(&replica.state, name)),
+            failed_targets: self.log.with(|replica| find_failed_targets(&replica.state, name)),
         }
     }
 

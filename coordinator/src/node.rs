@@ -82,8 +82,7 @@ use crate::{
         revocation,
     },
     triggers::{
-        automatic_failover::{AutomaticFailoverMonitor, HostLossMonitor},
-        repairs::{NeededRepairs, RepairMonitor, auto_start::AutoStartMonitor},
+        decisions::{AssessedGroups, DecisionTask, GroupObserver},
         scheduler::SchedulerTask,
     },
 };
@@ -199,21 +198,21 @@ async fn serve(
         sampler.clone(),
         drift_checker.clone(),
     );
-    let automatic_failover = AutomaticFailoverMonitor::new(
-        log.clone(),
-        proposer.clone(),
-        reachability.clone(),
-        readiness.clone(),
-        env.clock.clone(),
-        TimeSpan(config.delivery.unreachable_after_ms).min(AGENT_RECONNECT_TIME),
-    );
+    let observer = GroupObserver {
+        proposer: proposer.clone(),
+        reachability: reachability.clone(),
+        readiness: readiness.clone(),
+        clock: env.clock.clone(),
+        reconnect_time: TimeSpan(config.delivery.unreachable_after_ms).min(AGENT_RECONNECT_TIME),
+        rechecking: Arc::default(),
+    };
     let deps = DispatcherDeps {
         log: log.clone(),
         proposer: proposer.clone(),
         sessions: sessions.clone(),
         reachability: reachability.clone(),
         lease_renewal: lease_renewal.clone(),
-        automatic_failover: automatic_failover.clone(),
+        observer: observer.clone(),
     };
     let dispatcher = AgentTaskDispatcher::new(deps, events, TimeSpan(config.delivery.unreachable_after_ms));
     let background = CancellationToken::new();
@@ -226,23 +225,12 @@ async fn serve(
     let leader_tasks = LeaderTaskDriver { supervisor: tasks.clone(), leadership, stop: background.clone() };
     leader_tasks.start(dispatcher);
     leader_tasks.start(lease_renewal_task);
-    leader_tasks.start(HostLossMonitor(automatic_failover.clone()));
-    leader_tasks.start(automatic_failover.clone());
-    let needed_repairs = NeededRepairs::default();
-    let repairs = RepairMonitor {
-        needed: needed_repairs.clone(),
-        log: log.clone(),
-        proposer: proposer.clone(),
-        reachability: reachability.clone(),
-        sampler: sampler.clone(),
-        sessions: sessions.clone(),
-    };
-    leader_tasks.start(AutoStartMonitor(repairs.clone()));
-    leader_tasks.start(repairs);
+    let assessed = AssessedGroups::default();
+    leader_tasks.start(DecisionTask::new(observer.clone(), assessed.clone()));
     leader_tasks.start(EmergencyRecorder {
         log: log.clone(),
         proposer: proposer.clone(),
-        failures: automatic_failover,
+        observer,
         sampler: sampler.clone(),
         sessions: sessions.clone(),
     });
@@ -344,7 +332,7 @@ async fn serve(
         sampler,
         comparer: drift_checker,
         readiness,
-        needed_repairs,
+        assessed,
         lease_renewal,
         greetings: announcements.clone(),
         election_max: TimeSpan(config.raft.election_max_ms),

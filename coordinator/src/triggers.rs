@@ -1,5 +1,4 @@
-//! Starts runs without an operator: automatic failover, repairs and scheduled runs.
+//! Starts runs without an operator: automatic failovers, repairs and scheduled runs.
 
-pub mod automatic_failover;
-pub mod repairs;
+pub mod decisions;
 pub mod scheduler;

@@ -21,6 +21,3 @@ pub mod site_move;
 pub mod waits;
 pub mod way_back;
 pub mod run_commands;
-
-#[cfg(test)]
-pub(crate) mod tests;

@@ -93,6 +93,7 @@ pub fn group_view() -> GroupView {
         by: (standing == "detached").then(|| "pom-16".parse().unwrap()),
         way_back: None,
         way_back_moves: false,
+        needs_manual_rejoin: false,
         drained: false,
         follows: false,
         lag_history_ms: Vec::new(),

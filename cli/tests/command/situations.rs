@@ -139,9 +139,10 @@ fn operator_needed() -> Value {
 fn agent_dead() -> Value {
     let mut view = pair(0);
     lose_db1(&mut view, 10);
-    let refusal =
-        "should have failed over and could not: db2 can still log in to the primary, so check baton-agent on db1 first";
-    view["automatic"]["judged"] = json!([{ "at": ago(5), "what": format!("{refusal} ({CAUSE})") }]);
+    let reason = "db2 can still log in to the primary, so check baton-agent on db1 first";
+    let says = format!("should have failed over and could not: {reason} ({CAUSE})");
+    view["automatic"]["judged"] = json!([{ "at": ago(5), "what": says }]);
+    view["automatic"]["refused"] = json!([{ "since": ago(5), "reason": reason, "says": says }]);
     view
 }
 

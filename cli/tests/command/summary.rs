@@ -54,7 +54,7 @@ fn automatic_recovery_needs_a_person_once_it_is_overdue() {
     let mut waiting = situations::named("failing over");
     waiting.open_run.as_mut().unwrap().why = "step 3 waits until the old primary is fenced".into();
     let mut undecided = situations::named("agent dead");
-    undecided.automatic.as_mut().unwrap().judged.clear();
+    undecided.automatic.as_mut().unwrap().refused.clear();
 
     for mut group in [waiting, undecided] {
         assert_eq!(urgency(&group), None);

@@ -233,6 +233,10 @@ impl FailureDetector {
         Self { epoch, since: None, grace_until: now.plus(grace) }
     }
 
+    pub fn grace_until(&self) -> Moment {
+        self.grace_until
+    }
+
     /// Updates the detector with the result of one health check. `busy` means that the group cannot fail over now, for
     /// example because a run is unfinished. Timestamps must come from a monotonic clock.
     pub fn check(

@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use baton_decision::{AgentState, GroupSnapshot};
 use baton_engine::{command::LogCommand, state};
 use baton_log::RaftLog;
 use baton_model::{
@@ -42,6 +43,7 @@ use crate::{
     blocking,
     leader_task::{LeaderTask, LeaderTaskActivation},
     monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler},
+    peers::reachability::ReachabilitySnapshot,
     proposer::RaftProposer,
     state::{definitions, replica::StateReplica},
 };
@@ -449,7 +451,27 @@ impl RunbookReadinessChecker {
         responses.filter(|_| is_unchanged())
     }
 
-    pub fn findings(&self, name: &GroupName) -> DryRunFindings {
+    /// Returns what this coordinator knows about the group, without querying any host. `clock` is the monotonic time.
+    pub fn snapshot(&self, name: &GroupName, survey: &ReachabilitySnapshot, clock: Moment) -> Option<GroupSnapshot> {
+        let state = self.log.with(|replica| replica.group(name));
+        let mut snapshot = GroupSnapshot::new(state.into(), name, self.proposer.now())?;
+        let (probes, span) = (self.sessions.observations(), |own: Duration| TimeSpan(own.as_millis() as u64));
+        let agent = |host: &HostName| AgentState {
+            connected_for: self.sessions.connected_for(host).map(span),
+            last_heartbeat: Some(Moment(clock.0.saturating_sub(span(self.sessions.silent_for(host)).0))),
+            lease: self.sessions.lease_report(host, name).map(|(report, _)| report),
+            probes: probes.get(host).into_iter().flatten().filter(|probe| probe.group == *name).cloned().collect(),
+        };
+
+        snapshot.agents = snapshot.group().definition.hosts.iter().map(|host| (host.clone(), agent(host))).collect();
+        snapshot.observed = self.admission().observe(name);
+        snapshot.findings = self.findings(name);
+        snapshot.reports = survey.reports_about(&snapshot);
+        (snapshot.voters, snapshot.clock) = (survey.coordinators, clock);
+        Some(snapshot)
+    }
+
+    fn findings(&self, name: &GroupName) -> DryRunFindings {
         let term_state = self.lock();
         let verdicts = term_state.groups.get(name).into_iter().flat_map(|schedule| schedule.verdicts.values());
         verdicts.fold(DryRunFindings::default(), |all, known| all.merge(&known.findings))

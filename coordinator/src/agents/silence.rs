@@ -21,11 +21,6 @@ pub fn timeout(group: &Group, host: &HostName) -> Option<Duration> {
     Some(rule.unreachable_after.filter(|_| rule.hosts.values().any(|own| own == host))?.to_std())
 }
 
-/// Returns the time after which an agent has missed two of the three heartbeats that fit into `timeout`.
-pub fn suspect_after(timeout: Duration) -> Duration {
-    timeout * 2 / 3
-}
-
 /// Whether the host has been silent for the group's `unreachable_after`. Always false if the group does not set it.
 pub fn is_silent(group: &Group, sessions: &AgentSessionRegistry, host: &HostName) -> bool {
     timeout(group, host).is_some_and(|timeout| sessions.silent_for(host) >= timeout)

@@ -507,7 +507,7 @@ mod tests {
     use baton_model::ids::StepId;
 
     use super::*;
-    use crate::{api::views::tests::api, state::definitions::tests::UNFENCED};
+    use crate::{api::views::tests::api, fixtures::UNFENCED};
 
     /// If pending heartbeats were ignored, a coordinator that stalls for a few seconds would disconnect all its agents.
     #[tokio::test]

@@ -198,11 +198,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        admission::automatic_plan,
-        state::definitions::{
-            reuse_stored_paths,
-            tests::{UNFENCED, stored},
-        },
+        fixtures::{UNFENCED, plan_failover, stored},
+        state::definitions::reuse_stored_paths,
     };
 
     const FAILOVER: &str =
@@ -236,8 +233,7 @@ mod tests {
         assert_eq!(define(&mut state, "ci-123", UNFENCED), Ok(("unchanged", 1)));
         let edited = UNFENCED.replace("10.0.0.2", "10.0.0.3");
         assert_eq!(define(&mut state.clone(), "ci-123", &edited), Ok(("changed", 2)));
-        let Some(policy) = group.failover_policy() else { panic!("the group has no automatic failover policy") };
-        let plan = automatic_plan::plan(&state, &shop, &group, policy, None, "", Moment(1)).expect("a plan");
+        let plan = plan_failover(shop.clone());
         let digest = plan.digest();
         let start =
             proposal_by_operator(LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None });

@@ -60,7 +60,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{api::views::tests::api, authorization::VisibleGroups, state::definitions::tests::UNFENCED};
+    use crate::{api::views::tests::api, authorization::VisibleGroups, fixtures::UNFENCED};
 
     #[tokio::test]
     async fn external_primary_change_blocks_switchover_until_it_is_recorded() {

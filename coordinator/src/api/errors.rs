@@ -116,7 +116,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::state::definitions::tests::{UNFENCED, stored};
+    use crate::fixtures::{UNFENCED, stored};
 
     #[test]
     fn client_is_redirected_only_if_request_had_no_effect() {

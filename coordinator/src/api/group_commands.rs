@@ -3,6 +3,7 @@
 //!
 //! The operator API passes all other commands to the engine unchanged.
 
+use baton_decision::failover::policy::inactive_reason;
 use baton_engine::{
     command::AutomaticFailoverAction,
     state::{self, ReplicatedState},
@@ -20,11 +21,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::{errors::error_status, operator::OperatorApi};
-use crate::{
-    admission::{RunTrigger, automatic_plan},
-    state::definitions,
-    views::health,
-};
+use crate::{peers::reachability::ReachabilitySnapshot, state::definitions, views::health};
 
 const SUSPENSION_TIMEOUT: TimeSpan = TimeSpan::from_secs(5);
 
@@ -178,13 +175,9 @@ impl OperatorApi {
             return response;
         };
         let reason = || {
-            let state = self.log.with(|replica| replica.group_with_dependencies(&group));
-            let stored = state.groups.get(&group)?;
-            let definition = definitions::group_of(stored).ok()?;
-            let unproven = health::fencing_warnings(&group, stored, &self.sessions).into_iter().next();
-            let refusal =
-                |plan: &ExecutionPlan| self.admission().check_cached(plan, RunTrigger::Automatic).first_blocker();
-            automatic_plan::inactive_reason(&state, stored, &definition, unproven, refusal, self.proposer.now())
+            let snapshot = self.snapshot(&group, &ReachabilitySnapshot::default())?;
+            let unproven = || health::fencing_warnings(&group, snapshot.group(), &self.sessions).into_iter().next();
+            inactive_reason(&snapshot).or_else(unproven)
         };
         if let Some(reason) = reason() {
             response["cannot_act"] = reason.into();
@@ -301,7 +294,7 @@ mod tests {
     use baton_planner::PlanRequest;
 
     use super::*;
-    use crate::state::definitions::tests::{UNFENCED, stored};
+    use crate::fixtures::{UNFENCED, stored};
 
     #[test]
     fn safety_check_override_warns_only_if_it_has_no_effect() {
@@ -321,7 +314,7 @@ mod tests {
             find_ineffective_overrides(&group, &plan.unwrap_or_else(|fault| panic!("{fault}")))
         };
         let bare = "runbook: failover\nsteps:\n  - automatic.rearm: {}\n";
-        let manual = crate::views::tests::group_file();
+        let manual = crate::fixtures::group_file();
         let neither = [
             "the window override has no effect: neither the runbook nor any of its steps has a window",
             "the lease override has no effect: the run does not move the primary role",

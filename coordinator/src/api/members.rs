@@ -229,7 +229,7 @@ mod tests {
     use baton_log::RaftNode;
 
     use super::*;
-    use crate::{api::views::tests::api, state::definitions::tests::UNFENCED};
+    use crate::{api::views::tests::api, fixtures::UNFENCED};
 
     fn survey(answers: &[(&str, &[&str])], learner: &[&str]) -> ReachabilitySnapshot {
         let hosts = |names: &[&str]| names.iter().map(|name| HostName::new(*name).expect("a host's name")).collect();

@@ -136,7 +136,7 @@ fn unknown_group_warnings(notices: &NotificationConfig, state: &ReplicatedState)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{api::views::tests::api, state::definitions::tests::UNFENCED};
+    use crate::{api::views::tests::api, fixtures::UNFENCED};
 
     #[tokio::test]
     async fn applying_notification_file_warns_about_likely_mistakes() {

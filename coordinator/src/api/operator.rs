@@ -47,7 +47,7 @@ use crate::{
     peers::{discovery::PeerAnnouncements, reachability::ReachabilityPoller},
     proposer::{RaftProposer, scoped_request_id},
     state::{definitions, replica::StateReplica},
-    triggers::{repairs::NeededRepairs, scheduler},
+    triggers::{decisions::AssessedGroups, scheduler},
     views,
 };
 
@@ -63,7 +63,7 @@ pub struct OperatorApi {
     pub sampler: HostStatusSampler,
     pub comparer: ConfigDriftChecker,
     pub readiness: RunbookReadinessChecker,
-    pub needed_repairs: NeededRepairs,
+    pub assessed: AssessedGroups,
     pub lease_renewal: LeaseRenewalManager,
     pub greetings: PeerAnnouncements,
     pub notifier: AlertNotifier,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use baton_decision::admission::RunAdmissionDecision;
 use baton_engine::{
     apply::{blocking_run, group_busy},
     command::{LogCommand, ProposalResult},
@@ -32,7 +33,7 @@ use super::{
 };
 use crate::{
     admission::{
-        RunAdmissionChecker, RunAdmissionDecision, RunTrigger,
+        RunAdmissionChecker, RunTrigger,
         plan_checks::{check_data_loss_acceptance, out_of_date, warnings},
         role_drift,
     },

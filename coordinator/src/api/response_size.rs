@@ -159,7 +159,8 @@ mod tests {
     use super::*;
     use crate::{
         agents::sessions::AgentSessionRegistry,
-        state::definitions::{runbook_of, situation_of, tests::stored},
+        fixtures::stored,
+        state::definitions::{runbook_of, situation_of},
         views,
     };
 

@@ -179,7 +179,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::{api::views::tests::api, blocking::tests::set_hook, state::definitions::tests::UNFENCED};
+    use crate::{api::views::tests::api, blocking::tests::set_hook, fixtures::UNFENCED};
 
     #[test]
     fn admin_can_revoke_any_identity_except_own() {

@@ -241,8 +241,8 @@ mod tests {
     use super::*;
     use crate::{
         api::views::tests::api,
+        fixtures::{UNFENCED, stored},
         peers::{reachability::ReachabilityPoller, tcp_probe::TcpProber},
-        state::definitions::tests::{UNFENCED, stored},
     };
 
     const START: DrillAction<'_> = DrillAction::Start { shown: None };

@@ -7,6 +7,10 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use baton_decision::{
+    GroupSnapshot, failover,
+    forecast::{FailedRecoveries, ForecastInput, find_wrong_devices, forecast},
+};
 use baton_model::{ids::GroupName, time::Moment};
 use baton_status::{
     alert::{self, Alert},
@@ -24,10 +28,9 @@ use crate::{
     authorization::{VisibleGroups, host_access},
     blocking,
     cluster::recovery::DisasterRecoveryStatus,
-    forecast::{FailedRecoveries, ForecastInput, forecast},
     notifications::notifier::AlertSource,
     peers::reachability::ReachabilitySnapshot,
-    state::{definitions, replica::StateReplica},
+    state::replica::StateReplica,
     views,
 };
 
@@ -132,6 +135,11 @@ impl OperatorApi {
         self.log.with(visible).iter().filter_map(|name| self.group_view(name, survey, stale, now)).collect()
     }
 
+    /// A view starts no timer that outlasts it, so the time of day serves as its clock.
+    pub(super) fn snapshot(&self, name: &GroupName, survey: &ReachabilitySnapshot) -> Option<GroupSnapshot> {
+        self.readiness.snapshot(name, survey, self.proposer.now())
+    }
+
     /// Builds the view of one group. The state lock is held only while that group is copied.
     fn group_view(
         &self,
@@ -140,20 +148,25 @@ impl OperatorApi {
         stale: Option<&StaleStateView>,
         now: Moment,
     ) -> Option<GroupView> {
-        let state = self.log.with(|replica| replica.group(name));
+        let snapshot = self.snapshot(name, survey);
+        let copy_state = || self.log.with(|replica| replica.group(name)).into();
+        let state = snapshot.as_ref().map_or_else(copy_state, |snapshot| snapshot.state.clone());
         let group = state.groups.get(name)?;
         let mut view = views::group::view(&state, name, group, survey, &self.sessions, now);
         if stale.is_none() {
             view.warnings.extend(self.sampler.warnings(name, now));
         }
         self.log.with(|replica| views::self_healing::add_finished_runs(&mut view, &replica.state));
-        self.needed_repairs.hide_past_failures(name, &mut view.repairs);
+        if let Some(health) = self.assessed.lock().get(name) {
+            health.needed.iter().for_each(|needed| views::self_healing::hide_past_failures(&mut view.repairs, needed));
+            view.automatic.iter_mut().for_each(|automatic| automatic.refused = health.refused_runs());
+        }
         let access = self.access();
         view.warnings.extend(self.log.with(|replica| host_access::warning(&replica.state, access.as_deref(), name)));
 
         let rejoined = self.sampler.reattached_members(name);
-        let mut replication = self.sampler.replication(name);
-        let drained = self.log.with(|replica| replica.state.drained_members(name));
+        let mut replication = snapshot.as_ref().map(|own| own.observed.replication.clone()).unwrap_or_default();
+        let drained = state.drained_members(name);
         for member in &mut view.members {
             member.drained = drained.contains(&member.name);
             member.follows = rejoined.contains(&member.name);
@@ -161,11 +174,10 @@ impl OperatorApi {
             member.lag_history_ms = self.sampler.lag_history(name, &member.name);
         }
 
-        if let Ok(definition) = definitions::group_of(group) {
-            view.alike = self.comparer.differences(&definition, &group.primary);
-            if definition.replication.as_ref().is_some_and(|rule| !rule.permanent_slots.is_empty()) {
-                view.warnings.extend(permanent_slots::warnings(group, &self.sampler.samples(name)));
-            }
+        if let Some(snapshot @ GroupSnapshot { definition, observed, .. }) = &snapshot {
+            view.alike = self.comparer.differences(definition, &group.primary);
+            view.warnings.extend(failover::policy::warning(snapshot));
+            view.warnings.extend(permanent_slots::warnings(group, &observed.samples));
             if group.replication.is_disabled
                 && group.definition.replication.as_ref().is_some_and(|rule| rule.synchronous.min > 0)
             {
@@ -176,21 +188,16 @@ impl OperatorApi {
             if definition.readiness_interval().is_some() {
                 self.readiness.add_readiness(name, group, &mut view.runbooks);
             }
-            views::way_back::complete_commands(&mut view, &state, &definition, self.admission());
-            let observed = self.admission().observe(name);
-            view.wrong_power_devices = crate::forecast::find_wrong_devices(&observed.samples).into_iter().collect();
-            let failed = self.log.with(|replica| FailedRecoveries::find(&replica.state, name, &observed));
+            views::self_healing::mark_manual_rejoins(&mut view, snapshot);
+            views::way_back::add_commands(&mut view, snapshot);
+            view.wrong_power_devices = find_wrong_devices(&observed.samples).into_iter().collect();
+            let failed = self.log.with(|replica| FailedRecoveries::find(&replica.state, name, observed));
             view.forecast = forecast(&ForecastInput {
-                state: &state,
-                group,
-                definition: &definition,
-                observed: &observed,
+                snapshot,
                 failed: &failed.unwrap_or_default(),
-                findings: &self.readiness.findings(name),
                 failing_samples: &self.sampler.failing(name),
                 coordinators: &views::cluster::voters(&self.log, survey),
                 fencing_obstacle: views::health::fencing_warnings(name, group, &self.sessions).into_iter().next(),
-                now,
             });
         }
         // Hide a mismatch between the recorded and actual primary if an aborted run caused it, because that run already
@@ -258,12 +265,12 @@ pub(super) mod tests {
         agents::sessions::AgentSessionRegistry,
         blocking::tests::set_hook,
         cluster::restore::DisasterRecoveryHandle,
+        fixtures::{UNFENCED, stored},
         leases::renewal::LeaseRenewalManager,
         monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler},
         notifications::{delivery, notifier::AlertNotifier},
         peers::{discovery::PeerAnnouncements, reachability::ReachabilityPoller, tcp_probe::TcpProber},
         proposer::RaftProposer,
-        state::definitions::tests::{UNFENCED, stored},
     };
 
     /// The operator service of a single-node cluster with one group.
@@ -297,7 +304,7 @@ pub(super) mod tests {
                 sampler.clone(),
                 comparer.clone(),
             ),
-            needed_repairs: Default::default(),
+            assessed: Default::default(),
             sampler,
             comparer,
             lease_renewal: LeaseRenewalManager::new(log.clone(), sessions.clone(), clock).0,

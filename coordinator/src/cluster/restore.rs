@@ -233,7 +233,7 @@ mod tests {
     use baton_platform::clock::SystemClock;
 
     use super::*;
-    use crate::state::definitions::tests::{UNFENCED, stored};
+    use crate::fixtures::{UNFENCED, stored};
 
     #[tokio::test]
     async fn restore_creates_provisional_single_node_cluster() {

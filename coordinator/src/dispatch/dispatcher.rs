@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use baton_decision::failover::suspect_after;
 use baton_engine::{
     command::LogCommand,
     due::{self, LeaderPendingWork, PendingFenceRequest, PendingLeaseExpiryWait, PendingTaskOrder},
@@ -35,10 +36,7 @@ use tokio::{
 
 use super::{peer_checks::PeerCoordinatorChecks, pending_fences::FenceRequestTracker, sent_orders::SentTaskOrders};
 use crate::{
-    agents::{
-        sessions::{AgentSessionEvent, AgentSessionRegistry, SessionId},
-        silence,
-    },
+    agents::sessions::{AgentSessionEvent, AgentSessionRegistry, SessionId},
     leader_task::{LeaderTask, LeaderTaskActivation, LeaderTaskActivationReason},
     leases::{
         assignments::RoleAssignmentSender,
@@ -49,7 +47,7 @@ use crate::{
     peers::reachability::ReachabilityPoller,
     proposer::RaftProposer,
     state::replica::StateReplica,
-    triggers::automatic_failover::AutomaticFailoverMonitor,
+    triggers::decisions::GroupObserver,
 };
 
 mod closing;
@@ -86,7 +84,7 @@ pub struct AgentTaskDispatcher {
     reachability: ReachabilityPoller,
     peer_checks: PeerCoordinatorChecks,
     lease_renewal: LeaseRenewalManager,
-    automatic_failover: AutomaticFailoverMonitor,
+    observer: GroupObserver,
     unreachable_after: TimeSpan,
     /// State of the current leader term. Dropped when the term ends.
     term_state: Option<DispatcherTermState>,
@@ -103,7 +101,7 @@ pub struct DispatcherDeps {
     pub sessions: AgentSessionRegistry,
     pub reachability: ReachabilityPoller,
     pub lease_renewal: LeaseRenewalManager,
-    pub automatic_failover: AutomaticFailoverMonitor,
+    pub observer: GroupObserver,
 }
 
 /// The dispatcher's state for one leader term.
@@ -195,7 +193,7 @@ impl AgentTaskDispatcher {
         events: mpsc::UnboundedReceiver<AgentSessionEvent>,
         unreachable_after: TimeSpan,
     ) -> Self {
-        let DispatcherDeps { log, proposer, sessions, reachability, lease_renewal, automatic_failover } = deps;
+        let DispatcherDeps { log, proposer, sessions, reachability, lease_renewal, observer } = deps;
         let proposals = Arc::new(Semaphore::new(MAX_PROPOSALS_IN_FLIGHT));
         let peer_checks = PeerCoordinatorChecks::new(log.clone(), proposer.clone(), reachability.clone());
         let (done_tx, settled) = mpsc::unbounded_channel();
@@ -211,7 +209,7 @@ impl AgentTaskDispatcher {
             reachability,
             peer_checks,
             lease_renewal,
-            automatic_failover,
+            observer,
             unreachable_after,
             term_state: None,
             proposals,
@@ -320,7 +318,7 @@ impl AgentTaskDispatcher {
             self.peer_checks.probe(probe);
         }
         for run in std::mem::take(&mut duties.rechecks) {
-            self.automatic_failover.recheck(&run);
+            self.observer.recheck(&run);
         }
         let leases = std::mem::take(&mut duties.leases);
         self.evaluate_lease_holders(&leases);
@@ -493,7 +491,9 @@ impl AgentTaskDispatcher {
             // A task that was sent can no longer be skipped, so hold it back from a host that has missed heartbeats.
             let is_suspected = unreachable::silence_timeout(&self.log, &order.task)
                 .filter(|_| order.awaits_record())
-                .is_some_and(|timeout| self.sessions.silent_for(&host) >= silence::suspect_after(timeout));
+                .is_some_and(|timeout| {
+                    self.sessions.silent_for(&host) >= suspect_after(TimeSpan(timeout.as_millis() as u64)).to_std()
+                });
             if is_suspected || self.sessions.session_of(&host).is_none() {
                 if order.unreachable == UnreachableHostPolicy::Skip {
                     state.disconnected_since.entry(host).or_insert_with(Instant::now);

@@ -176,44 +176,10 @@ impl HostRoleProvider for HttpStatusProvider {
 
 #[cfg(test)]
 mod tests {
-    use baton_engine::command::LogCommand;
     use baton_log::{RaftNode, RaftOptions, StorageOptions};
     use baton_platform::clock::SystemClock;
 
     use super::*;
-    use crate::{
-        proposer::RaftProposer,
-        state::definitions::{
-            parsed::tests::files_read,
-            tests::{UNFENCED, stored},
-        },
-    };
-
-    #[tokio::test]
-    async fn repeated_role_requests_parse_group_file_once() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let unreachable_peer = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
-        let storage = StorageOptions::file(directory.path().join("log.redb"));
-        let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
-            .await
-            .expect("the Raft log opens");
-        let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
-        log.initialize([(1, node)].into()).await.expect("a cluster");
-        log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
-        let (group, stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
-        let definition = (*stored.definition).clone();
-        let define = LogCommand::DefineGroup { group: group.name, definition, as_before: None };
-        let proposer = RaftProposer::standalone(log.clone(), "c1");
-        proposer.propose(proposer.local_actor(), "", None, define).await.expect("the group is defined");
-        let http_status =
-            HttpStatusProvider::new(log, AgentSessionRegistry::new().0, Arc::new(SystemClock::new()), None);
-        let before = files_read();
-        for _ in 0..100 {
-            let role_status = http_status.role_status("shop", Some("db2")).await.expect("db2 is a host of the group");
-            assert_eq!(role_status.member.as_deref(), Some("b"));
-        }
-        assert_eq!(files_read() - before, 1);
-    }
 
     #[tokio::test]
     async fn coordinator_is_healthy_only_with_quorum() {

@@ -375,7 +375,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::state::definitions::tests::{UNFENCED, stored};
+    use crate::fixtures::{UNFENCED, stored};
 
     #[test]
     fn unparsable_group_file_revokes_role_assignments_except_on_possible_primaries() {

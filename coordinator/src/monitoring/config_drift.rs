@@ -233,7 +233,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::state::definitions::tests::UNFENCED;
+    use crate::fixtures::UNFENCED;
 
     fn settings(found: Value, since: u64) -> ReportedHostSettings {
         let found = parse_response(Ok(found)).expect("the host responded");

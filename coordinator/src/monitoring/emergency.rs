@@ -25,7 +25,7 @@ use crate::{
     monitoring::sampler::HostStatusSampler,
     proposer::RaftProposer,
     state::{definitions, replica::StateReplica},
-    triggers::automatic_failover::AutomaticFailoverMonitor,
+    triggers::decisions::GroupObserver,
 };
 
 /// How long a primary without a lease must be gone. An agent that restarts is back sooner.
@@ -56,7 +56,7 @@ fn has_promotable_servers(group: &Group) -> bool {
 pub struct EmergencyRecorder {
     pub log: RaftLog<StateReplica>,
     pub proposer: RaftProposer,
-    pub failures: AutomaticFailoverMonitor,
+    pub observer: GroupObserver,
     pub sampler: HostStatusSampler,
     pub sessions: AgentSessionRegistry,
 }
@@ -157,7 +157,7 @@ impl EmergencyRecorder {
 
         let Ok(definition) = definitions::group_of(group) else { return };
         let is_lost = match is_unreachable {
-            true => !self.failures.may_primary_serve(group, &definition).await,
+            true => !self.observer.may_primary_serve(group, &definition).await,
             false => self.is_primary_stopped_during_pause(name, group),
         };
         *checked_at = Instant::now();

@@ -264,10 +264,7 @@ mod tests {
     use baton_proto::v1::Hello;
 
     use super::*;
-    use crate::{
-        state::definitions::tests::{UNFENCED, stored},
-        views::tests::RunFixture,
-    };
+    use crate::fixtures::{RunFixture, UNFENCED, stored};
 
     const WITHIN: TimeSpan = TimeSpan(10);
 

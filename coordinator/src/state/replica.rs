@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use baton_decision::copy_group_state;
 use baton_engine::{
     apply::{LogPosition, apply_with_audit},
     codec::{self, StateCodecError},
@@ -59,18 +60,9 @@ impl StateReplica {
         ReplicatedState { groups: self.state.groups.clone(), ..self.header_only() }
     }
 
-    /// Copies one group, its dependencies and some of its runs, so that a view can be built outside the Raft log lock.
-    ///
-    /// Up to three runs are copied: the unfinished run, the run that disabled automatic failover, and the last
-    /// significant run. A run is significant if it moved the primary role or left partial changes.
+    /// Copies one group for use outside the Raft log lock. See [`copy_group_state`].
     pub fn group(&self, name: &GroupName) -> ReplicatedState {
-        let group = self.state.groups.get_key_value(name);
-        let open = group.and_then(|(_, group)| group.open_run.as_ref());
-        let limited = group.and_then(|(_, group)| Some(&group.automatic.limited.as_ref()?.by));
-        let last = self.state.last_significant_run(name).map(|run| &run.id);
-        let relevant = [open, limited, last].into_iter().flatten().filter_map(|id| self.state.runs.get_key_value(id));
-        let runs = relevant.map(|(id, run)| (id.clone(), run.clone())).collect();
-        ReplicatedState { runs, ..self.group_with_dependencies(name) }
+        copy_group_state(&self.state, name)
     }
 
     /// Copies one group and the groups that it depends on, without their runs.
@@ -178,18 +170,14 @@ mod tests {
     use baton_model::{
         audit::AuditTrailVerifier,
         author::{ChangeActor, ChangeAuthor},
-        group::AutomaticFailoverSetting,
         time::Moment,
     };
     use serde_json::json;
 
     use super::*;
     use crate::{
-        admission::automatic_plan,
-        state::definitions::{
-            group_of,
-            tests::{UNFENCED, stored},
-        },
+        fixtures::{UNFENCED, plan_failover, stored},
+        state::definitions::group_of,
     };
 
     #[test]
@@ -198,11 +186,8 @@ mod tests {
         let state =
             ReplicatedState { index: 1, groups: [(group.name.clone(), shop)].into(), ..ReplicatedState::default() };
         let mut replica = StateReplica { state, ..StateReplica::default() };
-        let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else { panic!("it has a policy") };
         for index in 2..5 {
-            let stored = &replica.state.groups[&group.name];
-            let plan =
-                automatic_plan::plan(&replica.state, stored, &group, policy, None, "", Moment(1)).expect("a plan");
+            let plan = plan_failover(replica.state.groups[&group.name].clone());
             let digest = plan.digest();
             let command = LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None };
             let author =

@@ -1,5 +1,6 @@
 //! The view of the coordinator cluster.
 
+use baton_decision::forecast::VotingCoordinator;
 use baton_engine::level::FeatureLevel;
 use baton_log::{PeerQuarantineReason, RaftLog, node_id::member_number};
 use baton_model::time::Moment;
@@ -7,7 +8,6 @@ use baton_status::view::{ClusterView, CoordinatorView, FeatureLevelUpgradeBlocke
 
 use crate::{
     cluster::quarantine::to_view,
-    forecast::VotingCoordinator,
     peers::{discovery::PeerAnnouncements, reachability::ReachabilitySnapshot},
     state::replica::StateReplica,
 };

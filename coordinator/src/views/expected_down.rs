@@ -95,7 +95,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{state::definitions::tests::stored, views::tests::group_file};
+    use crate::fixtures::{group_file, stored};
 
     #[test]
     fn failed_component_raises_no_alert_if_its_alert_condition_is_false() {

@@ -219,7 +219,7 @@ mod tests {
     use baton_proto::v1::Hello;
 
     use super::*;
-    use crate::views::tests::{RunFixture, group_file, planned};
+    use crate::fixtures::{RunFixture, group_file, planned};
 
     fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
         text.parse().expect("a name")

@@ -22,11 +22,10 @@ use baton_status::view::{
 };
 
 use crate::{
-    admission::automatic_plan,
     agents::sessions::AgentSessionRegistry,
     peers::reachability::ReachabilitySnapshot,
     state::definitions,
-    views::{expected_down, failover_tests, health, run, schedule, self_healing, way_back::WayBack},
+    views::{expected_down, failover_tests, health, run, schedule, self_healing},
 };
 
 /// The number of hosts that a warning names.
@@ -68,7 +67,6 @@ pub fn view(
                 }
                 Some(MemberUnavailability::Lost { since, why: reason }) => (reason.clone(), Some(*since), None),
             };
-            let rejoin = condition.and_then(|_| WayBack::find(state, name, group, member_name, now));
             MemberView {
                 name: member_name.clone(),
                 site: definition.site_of(member_name).map(ToString::to_string),
@@ -82,8 +80,9 @@ pub fn view(
                 because,
                 since,
                 by,
-                way_back_moves: rejoin.as_ref().is_some_and(|way| way.moves_role),
-                way_back: rejoin.map(|way| way.command(name)),
+                way_back_moves: false,
+                needs_manual_rejoin: false,
+                way_back: None,
                 // Placeholder. `HostStatusSampler` later fills in whether the member replicates from the primary.
                 follows: false,
                 drained: false,
@@ -115,7 +114,6 @@ pub fn view(
     let warnings = faults
         .chain(gaps)
         .chain(unproven)
-        .chain(automatic_plan::warning(state, group, &definition, now))
         .chain(fencing_warnings)
         .chain(missing_agent_warnings(&group.definition.hosts, snapshot))
         .chain(health::missing_endpoint_warnings(name, &definition, sessions).into_values());
@@ -388,7 +386,7 @@ mod tests {
     use super::*;
     use crate::{
         agents::sessions::AgentInfo,
-        state::definitions::tests::{UNFENCED, stored},
+        fixtures::{UNFENCED, stored},
     };
 
     #[test]
@@ -466,5 +464,23 @@ mod tests {
         let view = view(&state, &group.name, shop, &ReachabilitySnapshot::default(), &sessions, Moment(1));
         let shown = (view.description.as_str(), view.product.as_deref(), view.runbooks[0].description.as_str());
         assert_eq!(shown, ("Web shop", Some("redis"), "Take over"));
+    }
+
+    #[test]
+    fn unparsable_stored_group_shows_error_without_affecting_others() {
+        let (group, shop) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+        let mut definition = (*shop.definition).clone();
+        definition.source.text = "group: [".to_owned();
+        let bank = Group { definition: Arc::new(definition), ..shop.clone() };
+        let groups = std::collections::BTreeMap::from([("bank".parse().expect("a name"), bank), (group.name, shop)]);
+        let state = ReplicatedState { groups, ..ReplicatedState::default() };
+        let (sessions, _events) = AgentSessionRegistry::new();
+        let view =
+            |(name, group)| super::view(&state, name, group, &ReachabilitySnapshot::default(), &sessions, Moment(1));
+        let views: Vec<GroupView> = state.groups.iter().map(view).collect();
+        let faulty = |view: &GroupView| view.warnings.iter().any(|warning| warning.starts_with("BTN-0108"));
+        assert_eq!(views.iter().map(faulty).collect::<Vec<_>>(), [true, false]);
+        let bank = &views[0];
+        assert_eq!((bank.primary.as_str(), bank.members.len(), bank.runbooks.len()), ("a", 2, 1));
     }
 }

@@ -235,7 +235,8 @@ pub fn automatic(state: &ReplicatedState, group: &state::Group, definition: &Gro
             .iter()
             .map(|decision| FailoverDecisionView { at: decision.at, what: decision.what.clone() })
             .collect(),
-        missing_consent: crate::admission::automatic_plan::missing_consent(group, definition),
+        refused: Vec::new(),
+        missing_consent: baton_decision::failover::policy::missing_consent(group, definition),
         watches,
         watches_any,
     })
@@ -275,12 +276,9 @@ mod tests {
 
     use super::*;
     use crate::{
+        fixtures::{RunFixture, UNFENCED, group_file, stored},
         peers::reachability::ReachabilitySnapshot,
-        state::definitions::tests::{UNFENCED, stored},
-        views::{
-            self,
-            tests::{RunFixture, group_file},
-        },
+        views,
     };
 
     #[test]

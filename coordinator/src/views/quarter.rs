@@ -58,7 +58,7 @@ pub fn group_report(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::definitions::tests::{UNFENCED, stored};
+    use crate::fixtures::{UNFENCED, stored};
 
     #[test]
     fn quarterly_report_shows_run_counts_and_worst_outage() {

@@ -406,7 +406,7 @@ mod tests {
     use baton_proto::v1::Hello;
 
     use super::*;
-    use crate::views::tests::{RunFixture, group_file};
+    use crate::fixtures::{RunFixture, group_file};
 
     #[test]
     fn run_waiting_for_maintenance_window_does_not_need_operator() {

@@ -1,8 +1,9 @@
 //! Views of a group's synchronous standby set and of its repairs.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
-use baton_engine::state::{Group, MemberUnavailability, RepairRule, ReplicatedState, Run};
+use baton_decision::{GroupSnapshot, admission::unattended_promotion::latest_replicas, repairs::may_hold_on_return};
+use baton_engine::state::{Group, MemberUnavailability, RepairRule, RepairTarget, ReplicatedState, Run};
 use baton_model::{
     group::FencingMode,
     ids::{HostName, MemberName, RunbookName},
@@ -10,8 +11,6 @@ use baton_model::{
     time::Moment,
 };
 use baton_status::view::{GroupReplicationView, GroupView, RepairAttemptsView, RepairView};
-
-use crate::admission::unattended_promotion::latest_replicas;
 
 pub fn replication(group: &Group) -> Option<GroupReplicationView> {
     let (rule, state) = (group.definition.replication.as_ref()?, &group.replication);
@@ -90,5 +89,26 @@ pub fn add_finished_runs(view: &mut GroupView, state: &ReplicatedState) {
                 attempts.error = super::run::summary(run, view.now).why;
             }
         }
+    }
+}
+
+/// Hides the failures of repairs whose cause has gone. An exhausted rate limit stays: it affects the next failure.
+pub fn hide_past_failures(repairs: &mut [RepairView], needed: &BTreeSet<RepairTarget>) {
+    for RepairView { name, attempts, .. } in repairs {
+        attempts.retain(|member, own| {
+            own.exhausted_until.is_some()
+                || needed.contains(&RepairTarget { name: name.clone(), member: member.clone() })
+        });
+    }
+}
+
+/// Marks the missing members that the conditions of all rejoining repairs exclude.
+pub fn mark_manual_rejoins(view: &mut GroupView, snapshot: &GroupSnapshot) {
+    let rejoining = Vec::from_iter(view.repairs.iter().filter(|repair| repair.rejoins).map(|repair| &repair.name));
+    for member in view.members.iter_mut().filter(|member| !rejoining.is_empty() && member.is_missing()) {
+        let may_hold = |name: &&RunbookName| {
+            may_hold_on_return(snapshot, &RepairTarget { name: (*name).clone(), member: member.name.clone() })
+        };
+        member.needs_manual_rejoin = !rejoining.iter().any(may_hold);
     }
 }

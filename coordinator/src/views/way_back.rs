@@ -1,30 +1,24 @@
 //! Finds the run that brings a detached or lost member back into replication.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use baton_engine::state::{Group, ReplicatedState};
+use baton_decision::{GroupSnapshot, admission::RunTrigger, definitions};
 use baton_model::{
-    group,
     ids::{GroupName, MemberName, RunbookName},
-    plan::RunbookKind,
+    outcome::Fault,
+    plan::{ExecutionPlan, RunbookKind},
     replication::StandbyProblem::{Broken, Down, MissingObjects, Paused, Stale, Writable},
     runbook::{Runbook, StepOperationDefinition},
-    time::Moment,
 };
 use baton_planner::PlanRequest;
 use baton_status::view::GroupView;
 
-use crate::{
-    admission::{RunAdmissionChecker, RunTrigger, automatic_plan},
-    state::definitions,
-};
-
-pub(super) struct WayBack {
+struct WayBack {
     runbook: RunbookName,
     to: Option<MemberName>,
     inputs: BTreeMap<String, String>,
     /// Whether the run also makes the member primary.
-    pub moves_role: bool,
+    moves_role: bool,
     /// Whether the run does so by a failover, which abandons the current primary's writes.
     is_failover: bool,
 }
@@ -32,31 +26,25 @@ pub(super) struct WayBack {
 impl WayBack {
     /// Prefers a runbook that is no failover, then one whose own rules permit the run, and then one that does not move
     /// the primary role.
-    pub fn find(
-        state: &ReplicatedState,
-        name: &GroupName,
-        group: &Group,
-        member: &MemberName,
-        now: Moment,
-    ) -> Option<Self> {
+    fn find(snapshot: &GroupSnapshot, member: &MemberName) -> Option<Self> {
+        let (name, group) = (snapshot.name(), snapshot.group());
         let ways = group.definition.runbooks.keys().filter_map(|runbook| {
             Self::through(runbook, &*definitions::runbook_of(group, name.as_str(), runbook).ok()?, member)
         });
         let mut ways = Vec::from_iter(ways);
         // This plans nothing if there is no choice.
-        ways.sort_by_cached_key(|way| (way.is_failover, way.is_ruled_out(state, group, now), way.moves_role));
+        ways.sort_by_cached_key(|way| (way.is_failover, way.is_ruled_out(snapshot), way.moves_role));
         ways.into_iter().next()
     }
 
-    fn is_ruled_out(&self, state: &ReplicatedState, group: &Group, now: Moment) -> bool {
-        let request = self.request(now);
-        let plan = definitions::group_of(group)
-            .and_then(|definition| automatic_plan::plan_request(state, group, &definition, &request));
-        plan.is_err_and(|fault| [btn::REQUIREMENTS_NOT_MET, btn::TARGET_INELIGIBLE].contains(&fault.code.as_str()))
+    fn is_ruled_out(&self, snapshot: &GroupSnapshot) -> bool {
+        let codes = [btn::REQUIREMENTS_NOT_MET, btn::TARGET_INELIGIBLE];
+        self.plan(snapshot).is_err_and(|fault| codes.contains(&fault.code.as_str()))
     }
 
-    fn request(&self, now: Moment) -> PlanRequest {
-        PlanRequest { inputs: self.inputs.clone(), ..automatic_plan::request(&self.runbook, self.to.clone(), now) }
+    fn plan(&self, snapshot: &GroupSnapshot) -> Result<Arc<ExecutionPlan>, Fault> {
+        let request = PlanRequest { inputs: self.inputs.clone(), ..snapshot.request(&self.runbook, self.to.clone()) };
+        snapshot.plan_for_operator(&request)
     }
 
     /// Returns `None` if the runbook cannot rejoin this member, or needs other inputs as well.
@@ -82,7 +70,7 @@ impl WayBack {
     }
 
     /// A run that moves the role is only planned, so that pasting the command does not start it.
-    pub fn command(&self, group: &GroupName) -> String {
+    fn command(&self, group: &GroupName) -> String {
         let verb = if self.moves_role { "plan" } else { "run" };
         let to = self.to.as_ref().map(|to| format!(" --to {to}")).unwrap_or_default();
         let inputs: String = self.inputs.iter().map(|(name, value)| format!(" -i {name}={value}")).collect();
@@ -90,17 +78,12 @@ impl WayBack {
     }
 }
 
-/// Adds the command for each standby that only a rejoin can repair. Adds `--accept-data-loss` to each command that would
-/// be refused without it. The flag still asks for the group's name.
-pub fn complete_commands(
-    view: &mut GroupView,
-    state: &ReplicatedState,
-    definition: &group::Group,
-    admission: RunAdmissionChecker<'_>,
-) {
-    let Some(group) = state.groups.get(&view.name) else { return };
-    for member in view.members.iter_mut().filter(|member| !member.way_back_moves) {
-        let sampled = member.replication.as_ref().filter(|sampled| !member.primary && !sampled.needs_manual_repair);
+/// Adds the command for each member that is out of service, or that only a rejoin can repair. It has
+/// `--accept-data-loss` if it would be refused otherwise. The flag still asks for the group's name.
+pub fn add_commands(view: &mut GroupView, snapshot: &GroupSnapshot) {
+    let GroupSnapshot { state, definition, observed, .. } = snapshot;
+    for member in view.members.iter_mut().filter(|member| !member.primary) {
+        let sampled = member.replication.as_ref().filter(|sampled| !sampled.needs_manual_repair);
         let problem = sampled.and_then(|sampled| sampled.problem);
         // With managed replication, a rejoin also starts the server, and paused replay has a cheaper remedy.
         let needs_rejoin = match problem {
@@ -108,15 +91,15 @@ pub fn complete_commands(
             Some(Paused) => definition.replication.is_none(),
             other => matches!(other, Some(Stale | MissingObjects | Broken | Writable)),
         };
-        if member.way_back.is_none() && !needs_rejoin {
-            continue;
-        }
-        let way = WayBack::find(state, &view.name, group, &member.name, view.now);
-        let Some(way) = way.filter(|way| !way.moves_role) else { continue };
-        let request = way.request(view.now);
-        let needs_acceptance = automatic_plan::plan_request(state, group, definition, &request).is_ok_and(|plan| {
-            plan.loses_data || !admission.check_cached(&plan, RunTrigger::Operator).data_at_risk.is_empty()
-        });
+        let is_out_of_service = snapshot.group().standings.contains_key(&member.name);
+        let way = (is_out_of_service || needs_rejoin).then(|| WayBack::find(snapshot, &member.name)).flatten();
+        let Some(way) = way.filter(|way| is_out_of_service || !way.moves_role) else { continue };
+
+        let needs_acceptance = !way.moves_role
+            && way.plan(snapshot).is_ok_and(|plan| {
+                plan.loses_data || !observed.decide(state, &plan, RunTrigger::Operator).data_at_risk.is_empty()
+            });
+        member.way_back_moves = way.moves_role;
         member.way_back = Some(way.command(&view.name) + if needs_acceptance { " --accept-data-loss" } else { "" });
     }
 }

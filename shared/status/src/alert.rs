@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use baton_encoding::join_truncated;
 use baton_model::{
-    assignment::ComponentHealth,
     ids::{GroupName, RunId},
     plan::RunbookKind,
     time::{Moment, TimeSpan},
@@ -19,8 +18,8 @@ use crate::{
     forecast::LossScope,
     verdict::is_primary_unreachable,
     view::{
-        ClusterView, ComponentView, ExpectedDowntimeReason, FailoverDecisionView, GateKind, GroupView, MemberStanding,
-        MemberView, QuarantineReason, RollbackRecord, RunPhaseView, SystemStatusView,
+        ClusterView, GateKind, GroupView, MemberStanding, MemberView, QuarantineReason, RollbackRecord, RunPhaseView,
+        SystemStatusView,
     },
 };
 
@@ -332,31 +331,11 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             .with_since(Some(limited.since))
             .with_command(rearm)
     });
-    // Alert about a blocked automatic failover only while the failover is still needed. That is the case if the primary
-    // has not changed and a component that triggers failover is still unhealthy.
-    let is_relevant = |view: &&ComponentView| {
-        let is_watched = automatic.watches.contains(&view.component);
-        // Consider the components on the primary's hosts, and those on shared hosts, which belong to no member.
-        is_watched && view.member.as_ref().is_none_or(|member| *member == group.primary)
-    };
-    let healthy = group.components.iter().filter(is_relevant).all(|view| {
-        view.health == Some(ComponentHealth::Healthy) || view.expected_down == Some(ExpectedDowntimeReason::ByRun)
-    });
-    let missed = automatic.judged.iter().rfind(|judged| !judged.is_about_repair()).filter(|judged| {
-        !healthy && judged.at > group.primary_since && judged.what.starts_with(FailoverDecisionView::BLOCKED_PREFIX)
-    });
-    // Do not alert about a blocked failover if a later automatic failover has already handled the failure.
-    let missed = missed.filter(|judged| automatic.limited.as_ref().is_none_or(|limited| limited.since < judged.at));
-    // A paused group records no decisions, so the last one may concern an earlier failure.
-    let missed = missed.filter(|_| automatic.paused.is_none() || group.repairs.is_empty());
-    let missed = missed.map(|judged| {
-        let alert = Alert::for_group(
-            group,
-            "automatic/missed",
-            AlertSeverity::Critical,
-            format!("automatic failover {}", judged.what),
-        );
-        alert.with_since(Some(judged.at)).with_command(recovery_command(group))
+    let missed = group.refused_failover().map(|refused| {
+        let message = format!("automatic failover {}", refused.says);
+        Alert::for_group(group, "automatic/missed", AlertSeverity::Critical, message)
+            .with_since(Some(refused.since))
+            .with_command(recovery_command(group))
     });
     let missing_consent = automatic.missing_consent.clone();
     let missing_consent =
@@ -390,7 +369,7 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
             (consequence, member.way_back.clone())
         } else if let Some(obstacle) = repair::rejoin_obstacle(group, member) {
             (format!("; {obstacle}"), member.way_back.clone())
-        } else if repair::will_rejoin(group, &member.name) {
+        } else if repair::will_rejoin(group, member) {
             ("; a repair will rejoin it".to_owned(), Some(status_command(group)))
         } else if member.follows {
             let consequence =

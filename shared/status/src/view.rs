@@ -50,8 +50,8 @@ pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
     AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, DuplicateAgentView, ExpansionStamp,
     ExpectedDowntimeReason, FailoverDecisionView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView,
-    LeaseView, MemberView, OwedStepsView, RollbackRecord, RunbookReadinessView, RunbookView, ScheduledRunView,
-    SkippedHostView, UnexpectedPrimaryView,
+    LeaseView, MemberView, OwedStepsView, RefusedRunView, RollbackRecord, RunbookReadinessView, RunbookView,
+    ScheduledRunView, SkippedHostView, UnexpectedPrimaryView,
 };
 pub use line::{StatusGlyph, TextColor, TextLine};
 pub use notifications::{

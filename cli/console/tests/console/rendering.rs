@@ -313,6 +313,7 @@ fn public_status_page_hides_user_names_and_free_text() {
         group_stopped: false,
         limited: None,
         judged: vec![],
+        refused: vec![],
         missing_consent: None,
         watches: vec![],
         watches_any: vec![],

@@ -18,8 +18,6 @@ pub struct CounterEvidence {
     pub serving: BTreeMap<HostName, String>,
     /// The hosts that should have been checked, but whose witnesses did not respond.
     pub unchecked: BTreeSet<HostName>,
-    /// Whether only Baton has stopped the service, and is about to start it again.
-    pub is_restarting: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +34,7 @@ pub fn judge_primary(
     reports: &[CoordinatorHealthReport],
     evidence: &CounterEvidence,
 ) -> PrimaryVerdict {
-    if evidence.is_restarting || detect_failure(input, reports).is_none() {
+    if detect_failure(input, reports).is_none() {
         return PrimaryVerdict::Undecided;
     }
 
@@ -170,7 +168,6 @@ mod tests {
         let none = CounterEvidence::default();
         let login = CounterEvidence { serving: [("a".parse().unwrap(), "login".to_owned())].into(), ..none.clone() };
         let unchecked = CounterEvidence { unchecked: ["a".parse().unwrap()].into(), ..none.clone() };
-        let restarting = CounterEvidence { is_restarting: true, ..none.clone() };
         let contradicted = PrimaryVerdict::Contradicted("login".to_owned());
 
         for (probe, counter, expected) in [
@@ -178,7 +175,6 @@ mod tests {
             (None, &login, &contradicted),
             (None, &unchecked, &PrimaryVerdict::Undecided),
             (Some(plain), &login, &PrimaryVerdict::Failed),
-            (Some(plain), &restarting, &PrimaryVerdict::Undecided),
             (Some(commits), &login, &contradicted),
             (Some(commits), &none, &PrimaryVerdict::Failed),
             (Some(new), &none, &PrimaryVerdict::Undecided),

@@ -8,12 +8,10 @@ use std::{
     time::Duration,
 };
 
-use baton_engine::state::ReplicatedState;
+use baton_decision::GroupSnapshot;
 use baton_model::{
     action::Capability,
-    group::Group,
     ids::{GroupName, HostName, RunbookName},
-    readiness::RunbookReadiness,
     time::{Moment, TimeSpan},
 };
 use baton_platform::supervisor::spawn_child;
@@ -22,10 +20,7 @@ use serde_json::Value;
 
 use super::{MAX_QUERIES_PER_CHECK, RunbookReadinessChecker};
 use crate::{
-    admission::{
-        GroupObservation,
-        readiness::{self, DryRunFindings, HostCheckKey},
-    },
+    admission::readiness::{self, DryRunFindings, HostCheckKey},
     blocking,
     state::definitions,
 };
@@ -52,24 +47,16 @@ impl LoginChecks {
 }
 
 impl RunbookReadinessChecker {
-    /// Returns the findings for the choice of a failover's target. They are lost with the leader, which may have run on
-    /// the primary's host. So if the log says that a runbook is not ready, the surviving standbys try their logins again.
-    pub async fn findings_for_failover(
-        &self,
-        state: &ReplicatedState,
-        definition: &Group,
-        runbook: &RunbookName,
-        observed: &GroupObservation,
-    ) -> DryRunFindings {
-        let mut findings = self.findings(&definition.name);
-        let Some(group) = state.groups.get(&definition.name) else { return findings };
-        if !group.readiness.values().any(|own| matches!(own.readiness, RunbookReadiness::NotReady { .. })) {
-            return findings;
-        }
+    /// Returns the findings for the choice of a failover's target, after the surviving standbys have tried their logins
+    /// again.
+    pub async fn retry_logins(&self, snapshot: &GroupSnapshot) -> DryRunFindings {
+        let GroupSnapshot { state, definition, observed, .. } = snapshot;
+        let mut findings = snapshot.findings.clone();
+        let Some(policy) = snapshot.policy() else { return findings };
 
-        let survives =
-            |host: &HostName| observed.is_connected(host) && definition.member_of(host) != Some(&group.primary);
-        let plan = blocking::run_now(|| readiness::plan(state, definition, runbook, |_| None, self.proposer.now()));
+        let primary = &snapshot.group().primary;
+        let survives = |host: &HostName| observed.is_connected(host) && definition.member_of(host) != Some(primary);
+        let plan = blocking::run_now(|| readiness::plan(state, definition, &policy.runbook, |_| None, snapshot.now));
         let mut tasks = Vec::new();
         for check in plan.map(|plan| plan.checks).unwrap_or_default() {
             let Some(address) = readiness::upstream_address(&check.task) else { continue };

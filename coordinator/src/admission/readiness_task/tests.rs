@@ -1,7 +1,7 @@
 //! Tests for the readiness check schedule and the handling of results. They need no hosts and no Raft log.
 
 use super::*;
-use crate::state::definitions::tests::{UNFENCED, stored};
+use crate::fixtures::{UNFENCED, stored};
 
 const FAILOVER: &str = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
 

@@ -2,7 +2,7 @@
 //! one.
 
 use super::*;
-use crate::state::definitions::tests::{UNFENCED, stored};
+use crate::fixtures::{UNFENCED, stored};
 
 const BROKEN: &str = "runbook: failover
 steps:

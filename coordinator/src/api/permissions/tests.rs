@@ -27,7 +27,7 @@ use super::*;
 use crate::{
     api::{certificates::CertificatesApi, operator_service::OperatorService, views::tests::api},
     authorization::*,
-    state::definitions::tests::UNFENCED,
+    fixtures::UNFENCED,
 };
 
 type TestOperatorClient = OperatorClient<Channel>;

@@ -73,7 +73,7 @@ pub(super) fn affected_groups<'a>(
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::state::definitions::tests::{UNFENCED, stored};
+    use crate::fixtures::{UNFENCED, stored};
 
     /// Returns a state with the group `shop` at epoch 1 after 4 runs. Also returns an agent's report of the highest
     /// counters that it has seen, which matches that state.

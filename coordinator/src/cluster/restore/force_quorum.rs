@@ -241,8 +241,8 @@ mod tests {
 
     use super::*;
     use crate::{
+        fixtures::{UNFENCED, stored},
         proposer::RaftProposer,
-        state::definitions::tests::{UNFENCED, stored},
     };
 
     fn second() -> RaftNode {

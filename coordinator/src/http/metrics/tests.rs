@@ -17,8 +17,8 @@ use serde_json::json;
 use super::*;
 use crate::{
     agents::sessions::AgentSessionRegistry,
+    fixtures::{UNFENCED, stored},
     peers::reachability::ReachabilitySnapshot,
-    state::definitions::tests::{UNFENCED, stored},
     views,
 };
 

@@ -109,7 +109,7 @@ fn check_required_hosts(run: &Run, lost_for: impl Fn(&HostName) -> Option<Durati
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::views::tests::{RunFixture, group_file};
+    use crate::fixtures::{RunFixture, group_file};
 
     const STEPS: &str = "steps:
   - role.transfer: {}

@@ -30,8 +30,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{
+    fixtures::{group_file, planned},
     proposer::RaftProposer,
-    views::tests::{group_file, planned},
 };
 
 /// The lease used in these tests. Its stop timeout is so long that it never elapses in real time.

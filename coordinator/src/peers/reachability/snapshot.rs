@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use baton_decision::GroupSnapshot;
 use baton_engine::failure_detection::CoordinatorHealthReport;
 use baton_model::{
     assignment::ComponentProbeResult,
@@ -101,13 +102,20 @@ impl ReachabilitySnapshot {
         self.trusted_cas.iter().filter(|(_, trusted)| !trusted.contains(signer)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// The report of each coordinator that responded.
-    pub fn reports(&self) -> Vec<CoordinatorHealthReport> {
-        let report = |(name, reached): (&String, &BTreeSet<HostName>)| CoordinatorHealthReport {
-            coordinator: name.clone(),
-            is_warmed_up: self.warmed_up.contains(name),
-            connected: reached.clone(),
-            observations: self.observations.get(name).cloned().unwrap_or_default(),
+    /// What each coordinator that responded reports about this group.
+    pub fn reports_about(&self, group: &GroupSnapshot) -> Vec<CoordinatorHealthReport> {
+        let hosts = &group.group().definition.hosts;
+        let report = |(name, reached): (&String, &BTreeSet<HostName>)| {
+            let observations = hosts.iter().filter_map(|host| {
+                let probes = self.observations.get(name)?.get(host)?.iter();
+                Some((host.clone(), probes.filter(|probe| probe.group == *group.name()).cloned().collect()))
+            });
+            CoordinatorHealthReport {
+                coordinator: name.clone(),
+                is_warmed_up: self.warmed_up.contains(name),
+                connected: hosts & reached,
+                observations: observations.collect(),
+            }
         };
         self.connected_hosts.iter().map(report).collect()
     }

@@ -4,10 +4,7 @@ use baton_engine::state::DrillRun;
 use baton_model::author::ChangeAuthor;
 
 use super::*;
-use crate::{
-    state::definitions::tests::{UNFENCED, stored},
-    views::tests::{group_file, planned},
-};
+use crate::fixtures::{UNFENCED, group_file, planned, stored};
 
 const STEPS: &str = "steps:\n  - { on: new.database, service.start: { name: db } }\n  - role.transfer: {}\n";
 

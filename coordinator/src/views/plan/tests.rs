@@ -3,7 +3,7 @@
 use baton_planner::prediction::failures_after_transfer;
 
 use super::*;
-use crate::views::tests::{group_file, planned};
+use crate::fixtures::{group_file, planned};
 
 fn observed_task(
     step: &str,

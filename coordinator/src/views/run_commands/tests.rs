@@ -7,7 +7,7 @@ use baton_engine::{
 use baton_model::outcome::TaskOutcome;
 
 use super::*;
-use crate::views::tests::{RunFixture, group_file};
+use crate::fixtures::{RunFixture, group_file};
 
 fn start(steps: &str) -> RunFixture {
     RunFixture::start(&group_file(), &format!("steps:\n{steps}"))

@@ -13,7 +13,7 @@ use baton_test_kit::repository;
 const GENERATED_CODE_DEPENDENCIES: [(&str, &str); 1] = [("baton-bench", "tonic-prost")];
 
 /// The workspace crates that each product crate may depend on, apart from `baton-errors`, which all may use.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 23] = [
     ("baton-proto", &[]),
     ("baton-encoding", &[]),
     ("baton-errors", &[]),
@@ -24,10 +24,12 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
     ("baton-web", &["baton-platform"]),
     ("baton-engine", &["baton-encoding", "baton-model", "baton-status"]),
     ("baton-planner", &["baton-model", "baton-status"]),
+    ("baton-decision", &["baton-encoding", "baton-engine", "baton-model", "baton-planner", "baton-status"]),
     ("baton-log", &["baton-proto"]),
     (
         "baton-coordinator",
         &[
+            "baton-decision",
             "baton-encoding",
             "baton-engine",
             "baton-log",
@@ -97,13 +99,14 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
 
 /// Crates with pure decision logic. They must not block, use the network, generate random numbers, or read a clock or
 /// disk.
-const PURE_CRATES: [&str; 7] = [
+const PURE_CRATES: [&str; 8] = [
     "baton-encoding",
     "baton-errors",
     "baton-model",
     "baton-status",
     "baton-engine",
     "baton-planner",
+    "baton-decision",
     "baton-agent-engine",
 ];
 const EFFECTFUL: [&str; 11] =

@@ -2,7 +2,6 @@
 
 use baton_model::{
     plan::RunbookKind,
-    replication::StandbyProblem,
     time::{Moment, TimeSpan},
 };
 
@@ -15,8 +14,8 @@ use crate::{
     forecast::{LossScope, Recovery},
     verdict::{GroupVerdict, ServiceState, is_primary_unreachable, probes::is_unexpectedly_down},
     view::{
-        AutomaticFailoverView, ExpectedDowntimeReason, FailoverDecisionView, GroupView, HostView, MemberStanding,
-        MemberView, RunSummary, RunTriggerKind,
+        AutomaticFailoverView, ExpectedDowntimeReason, GroupView, HostView, MemberStanding, MemberView, RunSummary,
+        RunTriggerKind,
     },
 };
 
@@ -207,14 +206,17 @@ fn failed_primary(group: &GroupView, service: ServiceState, alerts: &mut Vec<Ale
     // A route may have failed long before, and restoring it does not start the primary.
     let first = alerts.iter().filter(is_critical).min_by_key(|alert| component::is_of_route(group, alert))?.clone();
 
-    let is_blocked = alerts.iter().any(|alert| alert.is_any_of(&["automatic/missed"]));
+    let refusal = group.refused_failover().map(|refused| refused.reason.as_str());
     let forecast = group.forecast_for(if is_unreachable { LossScope::Host } else { LossScope::Server });
-    let automatic = forecast.filter(|own| own.recovery == Recovery::Automatic && !is_blocked);
+    let automatic = forecast.filter(|own| own.recovery == Recovery::Automatic && refusal.is_none());
     let automatic = automatic.filter(|_| first.since.is_some_and(|since| !is_overdue(group, since)));
     let response = match (&group.open_run, automatic) {
         (Some(run), _) if !run.waiting => describe_run(group, run),
         (_, Some(forecast)) => format!("confirming the failure; then {forecast}"),
-        _ => format!("not failing over: {}", explain_inaction(group, is_blocked)),
+        _ => {
+            let reason = refusal.or_else(|| group.forecast_for(LossScope::Server)?.reason.as_deref());
+            format!("not failing over: {}", reason.unwrap_or("no automatic failover has started"))
+        }
     };
 
     let (event, action) = match is_unreachable {
@@ -250,37 +252,15 @@ fn planned_stop(group: &GroupView, service: ServiceState) -> Option<Incident> {
     })
 }
 
-fn explain_inaction(group: &GroupView, is_blocked: bool) -> &str {
-    let mut decisions = group.automatic.iter().flat_map(|own| &own.judged).rev();
-    let refusal = decisions.find_map(|own| own.what.strip_prefix(FailoverDecisionView::BLOCKED_PREFIX));
-    // The evidence follows in parentheses.
-    let refusal = refusal.filter(|_| is_blocked).and_then(|text| text.trim_start_matches(": ").split(" (").next());
-    let forecast = || group.forecast_for(LossScope::Server)?.reason.as_deref();
-    refusal.or_else(forecast).unwrap_or("no automatic failover has started")
-}
-
-fn is_unreachable(member: &MemberView) -> bool {
-    member.hosts.iter().any(|host| host.is_unreachable() && !host.needs_no_agent)
-}
-
-fn is_missing(member: &MemberView) -> bool {
-    let is_down = member.replication.as_ref().is_some_and(|own| own.problem == Some(StandbyProblem::Down));
-    match member.standing {
-        MemberStanding::Detached => true,
-        MemberStanding::Standby => is_down || is_unreachable(member),
-        _ => false,
-    }
-}
-
 fn will_rejoin(group: &GroupView, member: &MemberView) -> bool {
     let may_have_diverged = group.replication.as_ref().is_some_and(|own| own.possibly_diverged.contains(&member.name))
         || member.replication.as_ref().is_some_and(|own| own.has_own_writes);
-    let has_repair = repair::will_rejoin(group, &member.name) || repair::failing_rejoin(group, &member.name).is_some();
+    let has_repair = repair::will_rejoin(group, member) || repair::failing_rejoin(group, &member.name).is_some();
     !member.drained && !may_have_diverged && has_repair && repair::rejoin_refusal(group, member).is_none()
 }
 
 fn missing_members(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Incident> {
-    let missing = Vec::from_iter(group.members.iter().filter(|member| is_missing(member)));
+    let missing = Vec::from_iter(group.members.iter().filter(|member| member.is_missing()));
     let first = *missing.first()?;
     let names = |members: &[&MemberView]| format_names(members.iter().map(|own| own.name.as_str()).collect());
     let failover = group.last_failover.as_ref().filter(|own| own.is_unhealed(group));
@@ -288,14 +268,14 @@ fn missing_members(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Inciden
     let describe = |member: &&MemberView| match failover {
         Some(failover) if failover.from == member.name => failover.describe(),
         _ if member.drained => format!("{} is out of service for maintenance", member.name),
-        _ if is_unreachable(member) => format!("no coordinator can reach the standby {}", member.name),
+        _ if member.is_unreachable() => format!("no coordinator can reach the standby {}", member.name),
         _ => format!("the standby {} does not replicate", member.name),
     };
     let event = Vec::from_iter(missing.iter().map(describe)).join("; ");
 
     let (repaired, manual): (Vec<&MemberView>, Vec<&MemberView>) =
         missing.iter().partition(|member| will_rejoin(group, member));
-    let lost = Vec::from_iter(missing.iter().copied().filter(|member| !member.drained && is_unreachable(member)));
+    let lost = Vec::from_iter(missing.iter().copied().filter(|member| !member.drained && member.is_unreachable()));
     let running = group.open_run.as_ref().filter(|run| !run.waiting);
     let failing = repaired.iter().find_map(|own| Some((&own.name, repair::failing_rejoin(group, &own.name)?)));
     let unreadable = repaired.iter().find(|member| repair::rejoin_obstacle(group, member).is_some());

@@ -6,7 +6,7 @@ use baton_model::{
 };
 
 use super::{Alert, AlertSeverity};
-use crate::view::{FailoverDecisionView, GroupView, MemberView, RepairAttemptsView, RepairView};
+use crate::view::{GroupView, MemberView, RepairAttemptsView, RepairView};
 
 pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
     let attempts = group.repairs.iter().flat_map(|repair| repair.attempts.iter().map(move |own| (repair, own)));
@@ -37,8 +37,8 @@ pub(super) fn failing_rejoin<'a>(group: &'a GroupView, member: &MemberName) -> O
 }
 
 /// Whether a repair is expected to rejoin this detached member.
-pub(super) fn will_rejoin(group: &GroupView, member: &MemberName) -> bool {
-    will_run(group, member, |repair| repair.rejoins)
+pub(super) fn will_rejoin(group: &GroupView, member: &MemberView) -> bool {
+    !member.needs_manual_rejoin && will_run(group, &member.name, |repair| repair.rejoins)
 }
 
 /// Says why no repair can start to rejoin this detached member, although the group has one.
@@ -54,14 +54,9 @@ pub(super) fn rejoin_obstacle(group: &GroupView, member: &MemberView) -> Option<
 
 /// Says why the repair that would rejoin this detached member was refused.
 pub(super) fn rejoin_refusal(group: &GroupView, member: &MemberView) -> Option<String> {
-    let repairs = group.repairs.iter().filter(|repair| repair.rejoins && group.open_run.is_none());
-    let prefixes: Vec<_> =
-        repairs.map(|repair| FailoverDecisionView::refusal_prefix(&repair.name, &member.name)).collect();
-    let decisions = group.automatic.iter().flat_map(|automatic| &automatic.judged);
-    decisions
-        .filter(|decision| Some(decision.at) >= member.since)
-        .rfind(|decision| prefixes.iter().any(|prefix| decision.what.starts_with(prefix)))
-        .map(|decision| decision.what.clone())
+    let rejoins = |name| group.repairs.iter().any(|repair| repair.rejoins && Some(&repair.name) == name);
+    let mut refused = group.refused_runs().filter(|_| group.open_run.is_none());
+    Some(refused.find(|own| rejoins(own.repair.as_ref()) && own.member.as_ref() == Some(&member.name))?.says.clone())
 }
 
 /// Whether a repair is expected to re-arm automatic failover.

@@ -284,18 +284,13 @@ fn every_alert_has_severity_and_suggested_command() {
         assert_eq!(lines, [line], "{fields}");
         assert!(messages.contains(message), "no {message:?} in {messages}");
     }
-    // The alert about a blocked automatic failover stays critical while the primary is unhealthy.
-    let mut fields = automatic(json!({ "judged": [{ "at": 2000, "what": missed }] }));
-    assert_eq!(alert_summary(&group(fields.clone())).0, Vec::<String>::new());
-    fields["components"] = json!([component("db1", "a", "unknown")]);
-    let (lines, messages) = alert_summary(&group(fields.clone()));
+
+    let history = automatic(json!({ "judged": [{ "at": 2000, "what": missed }] }));
+    assert_eq!(alert_summary(&group(history)).0, Vec::<String>::new());
+    let refused = automatic(json!({ "refused": [{ "since": 2000, "reason": "", "says": missed }] }));
+    let (lines, messages) = alert_summary(&group(refused));
     assert_eq!(lines, ["!! shop/automatic/missed baton plan shop takeover"]);
     assert!(messages.contains("automatic failover should have failed over and could not: BTN-0137"), "{messages}");
-    // A blocked failover raises an alert only if the unhealthy component is one that triggers automatic failover.
-    for (watched, lines) in [("db", 1), ("web", 0)] {
-        fields["automatic"]["watches"] = json!([watched]);
-        assert_eq!(alert_summary(&group(fields.clone())).0.len(), lines, "{watched}");
-    }
 }
 
 fn component(host: &str, member: &str, health: &str) -> Value {
@@ -668,14 +663,15 @@ fn diverged_member_alert_names_rejoin_and_failover() {
 #[test]
 fn detached_member_alert_says_why_no_repair_starts() {
     let refusal = "repair rejoin of b was not started: BTN-0170";
-    for (refused_at, problem, has_own_writes, text) in [
-        (1000, StandbyProblem::Down, false, "a repair will rejoin it"),
-        (3000, StandbyProblem::Down, false, refusal),
-        (1000, StandbyProblem::NoAnswer, false, "no repair can start: the reason"),
-        (1000, StandbyProblem::Down, true, "may have diverged"),
+    for (refused_member, problem, has_own_writes, text) in [
+        ("c", StandbyProblem::Down, false, "a repair will rejoin it"),
+        ("b", StandbyProblem::Down, false, refusal),
+        ("c", StandbyProblem::NoAnswer, false, "no repair can start: the reason"),
+        ("c", StandbyProblem::Down, true, "may have diverged"),
     ] {
-        let judged = json!([{ "at": refused_at, "what": refusal }]);
-        let mut fields = json!({ "automatic": { "mode": "on", "what": "", "judged": judged } });
+        let refused =
+            json!([{ "since": 3000, "repair": "rejoin", "member": refused_member, "reason": "", "says": refusal }]);
+        let mut fields = json!({ "automatic": { "mode": "on", "what": "", "refused": refused } });
         (fields["replication"], fields["repairs"]) = (replication(json!({})), rejoin_repair(json!({ "failures": 0 })));
         let mut view = group(fields);
         let status = ReplicationStatus { reason: "the reason".to_owned(), ..ReplicationStatus::default() };

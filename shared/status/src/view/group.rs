@@ -13,7 +13,7 @@ use baton_model::{
     outage::Outage,
     plan::RunbookKind,
     readiness::RunbookReadiness,
-    replication::MemberReplicationStatus,
+    replication::{MemberReplicationStatus, StandbyProblem},
     runbook::RunbookInput,
     time::{Moment, TimeSpan},
 };
@@ -156,6 +156,14 @@ pub struct ExpansionStamp {
 }
 
 impl GroupView {
+    pub fn refused_runs(&self) -> impl Iterator<Item = &RefusedRunView> {
+        self.automatic.iter().flat_map(|automatic| &automatic.refused)
+    }
+
+    pub fn refused_failover(&self) -> Option<&RefusedRunView> {
+        self.refused_runs().find(|refused| refused.repair.is_none())
+    }
+
     /// The runbook that replaces a lost primary.
     pub fn failover_runbook(&self) -> Option<&RunbookView> {
         let failovers = self.runbooks.iter().filter(|runbook| runbook.transfers && runbook.kind == RunbookKind::Forced);
@@ -312,8 +320,12 @@ pub struct AutoFailoverView {
     /// Set if automatic failover is disabled because one has already happened. It stays disabled until a failback, or
     /// until an operator runs `baton auto rearm`.
     pub limited: Option<FailoverDisarmedView>,
+    /// The latest decisions that started no run, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub judged: Vec<FailoverDecisionView>,
+    /// What the current leader refuses now. Older coordinators do not send this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<RefusedRunView>,
     /// Why no automatic failover can start although it is on, with the remedy. Only a stored group can be in this state.
     pub missing_consent: Option<String>,
     /// Components whose failure triggers automatic failover.
@@ -354,19 +366,19 @@ pub struct FailoverDecisionView {
     pub what: String,
 }
 
-impl FailoverDecisionView {
-    /// The prefix of the message that is recorded when an automatic failover was needed but could not start.
-    pub const BLOCKED_PREFIX: &str = "should have failed over and could not";
-
-    /// The prefix of the message that is recorded when a repair was due but could not start.
-    pub fn refusal_prefix(repair: &RunbookName, member: &MemberName) -> String {
-        format!("repair {repair} of {member} was not started")
-    }
-
-    /// Whether the decision concerns a repair. Both kinds of decision are stored as text in one list.
-    pub fn is_about_repair(&self) -> bool {
-        self.what.strip_prefix("would have started ").unwrap_or(&self.what).starts_with("repair ")
-    }
+/// A failover or a repair that is due, but cannot start.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusedRunView {
+    pub since: Moment,
+    /// `None` for a failover.
+    pub repair: Option<RunbookName>,
+    /// The member that the repair is for.
+    pub member: Option<MemberName>,
+    /// What keeps it from starting.
+    pub reason: String,
+    /// The whole sentence, with the cause of a failover.
+    pub says: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -456,6 +468,9 @@ pub struct MemberView {
     /// Whether the member is detached because it is out of service for maintenance.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
+    /// Whether the member is missing, and the conditions of the group's repairs exclude its rejoin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_manual_rejoin: bool,
     /// The member's replication status, or `None` if the group does not monitor its replication.
     pub replication: Option<MemberReplicationStatus>,
     pub hosts: Vec<HostView>,
@@ -542,5 +557,21 @@ impl HostView {
     /// Whether every coordinator that has reported lacks a connection to the agent.
     pub fn is_unreachable(&self) -> bool {
         self.reached_by.is_empty() && !self.not_reached_by.is_empty()
+    }
+}
+
+impl MemberView {
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.hosts.iter().any(|host| host.is_unreachable() && !host.needs_no_agent)
+    }
+
+    /// Whether it should be a standby, but is detached, down or unreachable.
+    pub fn is_missing(&self) -> bool {
+        let is_down = self.replication.as_ref().is_some_and(|own| own.problem == Some(StandbyProblem::Down));
+        match self.standing {
+            MemberStanding::Detached => true,
+            MemberStanding::Standby => is_down || self.is_unreachable(),
+            _ => false,
+        }
     }
 }
