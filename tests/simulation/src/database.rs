@@ -1,7 +1,7 @@
 //! Model PostgreSQL servers with streaming replication, each with a client that commits.
 //!
-//! They refuse what the real actions refuse, which `agent/tests/every_action` checks on real servers. Replay, slots,
-//! archives and the agent's own commit checks are not modelled.
+//! They refuse what the real actions refuse, which `agent/tests/every_action` checks on real servers. Slots, archives and
+//! the agent's own commit checks are not modelled.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,6 +11,7 @@ use std::{
 use baton_model::replication::CommitQuorum;
 
 pub mod actions;
+pub mod faults;
 mod reports;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +36,9 @@ struct ModelServer {
     quorum: CommitQuorum,
     /// The length of the WAL at the commit that the client waits for.
     waiting_commit: Option<usize>,
+    /// Set while a standby does not replay its WAL at once.
+    replay: Option<faults::HeldReplay>,
+    refuses_queries: bool,
 }
 
 impl ModelServer {
@@ -48,6 +52,19 @@ impl ModelServer {
 
     fn timeline(&self) -> u32 {
         self.wal.last().map_or(1, |record| record.timeline)
+    }
+
+    fn replayed(&self) -> &[WalRecord] {
+        &self.wal[..self.replay.as_ref().map_or(self.wal.len(), |replay| replay.length)]
+    }
+
+    fn is_paused(&self) -> bool {
+        self.replay.as_ref().is_some_and(|replay| replay.is_paused)
+    }
+
+    /// Stands for an action's wait until the replay has ended.
+    fn finish_replay(&mut self) {
+        self.replay.take_if(|replay| !replay.is_paused);
     }
 
     fn has_all_of(&self, other: &Self) -> bool {
@@ -111,7 +128,11 @@ impl ModelServers {
         let own = &self.servers[host];
         let upstream =
             own.upstream.as_deref().filter(|upstream| own.is_standby() && self.can_connect(host, upstream))?;
-        self.servers[upstream].has_all_of(own).then_some(upstream)
+        // The startup process must ask for a new WAL receiver, which it cannot while it is paused.
+        let has_receiver = own.replay.as_ref().is_none_or(|replay| {
+            !replay.is_paused || replay.receiver == Some((upstream.to_owned(), self.servers[upstream].starts))
+        });
+        (has_receiver && self.servers[upstream].has_all_of(own)).then_some(upstream)
     }
 
     fn downstreams(&self, host: &str) -> BTreeSet<String> {
@@ -134,6 +155,7 @@ impl ModelServers {
     /// Replicates, and lets each client commit. The newest commit is always still on its way to the standbys.
     pub fn advance(&mut self) {
         for host in Vec::from_iter(self.servers.keys().cloned()) {
+            self.advance_replay(&host);
             self.send_wal(&host);
             self.acknowledge(&host);
 
@@ -161,6 +183,7 @@ impl ModelServers {
     pub fn crash(&mut self, host: &str) {
         if let Some(server) = self.servers.get_mut(host) {
             server.is_running = false;
+            server.replay = None;
         }
     }
 

@@ -19,11 +19,12 @@ pub mod accurate_outcomes;
 
 /// The invariant names that a simulation result can report. A failure with any other name, such as a panic or a failure
 /// to start, is not an invariant violation.
-pub const INVARIANT_NAMES: [&str; 15] = [
+pub const INVARIANT_NAMES: [&str; 16] = [
     "agreement",
     "ends",
     "evidence",
     "exclusive",
+    "forecast",
     "intent",
     "kept",
     "no dead end",

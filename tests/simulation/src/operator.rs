@@ -98,6 +98,7 @@ pub enum OperatorCommand {
     FollowAdvice {
         is_down: bool,
     },
+    ReadForecast,
 }
 
 /// A record of one operator request and its outcome.
@@ -278,6 +279,7 @@ impl SimulatedOperator {
             OperatorCommand::GoOnAlone { who, gone } => self.force_quorum(who, gone).await,
             OperatorCommand::Line(line) => self.run_line(line).await,
             OperatorCommand::FollowAdvice { is_down } => self.follow_advice(*is_down).await,
+            OperatorCommand::ReadForecast => self.read_forecast().await,
             OperatorCommand::BackUp => self.back_up().await,
             OperatorCommand::Recover => self.recover().await,
             OperatorCommand::Status => self.status().await,

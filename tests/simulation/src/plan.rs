@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    coordinator, operator::OperatorCommand, product, random_streams::NamedRandomStream,
+    coordinator, database::faults::ServerFault, operator::OperatorCommand, product, random_streams::NamedRandomStream,
     simulated_hosts::ServiceStopFault,
 };
 
@@ -155,6 +155,12 @@ pub enum InjectedFault {
     Dies {
         host: String,
         service: String,
+    },
+    /// Impairs the host's model PostgreSQL server.
+    Impairs {
+        host: String,
+        fault: ServerFault,
+        ticks: u64,
     },
     /// The host has no watchdog for the whole simulation.
     Unwatched {

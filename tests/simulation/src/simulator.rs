@@ -45,6 +45,7 @@ use crate::{
 mod certificates;
 mod faults;
 mod lifecycle;
+mod forecast;
 mod outage;
 mod sequence;
 mod site;

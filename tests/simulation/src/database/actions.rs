@@ -21,7 +21,10 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use super::{ModelDatabase, ModelServers, reports::offset_after};
+use super::{
+    ModelDatabase, ModelServers,
+    reports::{offset_after, position_after},
+};
 use crate::incarnation::SimulatedProcessInstance;
 
 /// A change takes this long before and after its effect, so that faults can interrupt it.
@@ -151,6 +154,13 @@ impl ModelServers {
     }
 
     fn perform(&mut self, host: &str, action: &Action, run: u64) -> Result<Value> {
+        let needs_no_session = matches!(
+            action,
+            Action::PgStop(_) | Action::ReplicaStop(_) | Action::PgStart(_) | Action::ReplicaCheckUpstream(_)
+        );
+        let own = &self.servers[host];
+        ensure!(needs_no_session || !(own.is_running && own.refuses_queries), "the query has failed");
+
         match action {
             Action::ReplicaStatus(_) | Action::PgState(_) => return Ok(json!(self.server_state(host))),
             Action::ReplicaCheckUpstream(_) => {
@@ -158,7 +168,7 @@ impl ModelServers {
                 let upstream = own.upstream.as_ref().filter(|_| own.is_standby());
                 return Ok(json!({ "reachable": upstream.map(|upstream| self.can_connect(host, upstream)) }));
             }
-            Action::PgReady(_) => ensure!(self.streams_from(host).is_some(), "it is not streaming"),
+            Action::PgReady(_) => ensure!(self.streams_from(host).is_some() && !own.is_paused(), "it is not streaming"),
             Action::PgCheckDatabases(_) => return Ok(json!({ "problems": {} })),
             Action::PgReadTls(_) => return Ok(json!({ "options": {} })),
             Action::PgCheckLogin(_)
@@ -169,7 +179,7 @@ impl ModelServers {
             Action::PgStop(_) | Action::ReplicaStop(_) => return Ok(json!({ REPLICA_KEY: self.stop(host) })),
             Action::PgStart(start) => self.start(host, start.role)?,
             Action::PgFollow(follow) => self.follow(host, &follow.upstream.host, follow.at_worst)?,
-            Action::ReplicaStopReplication(_) => self.stop_replication(host, run)?,
+            Action::ReplicaStopReplication(_) => return Ok(json!({ REPLICA_KEY: self.stop_replication(host, run)? })),
             Action::ReplicaResumeReplication(_) => {
                 let own = self.server(host);
                 own.upstream = own.saved_upstream.take().map(|(upstream, _)| upstream).or(own.upstream.take());
@@ -182,6 +192,7 @@ impl ModelServers {
                     self.send_wal(&source.host);
                     self.server(host).upstream = None;
                 }
+                self.server(host).finish_replay();
                 self.check_position(host, params.until.as_ref())?;
             }
             Action::ReplicaPromote(params) => {
@@ -247,20 +258,27 @@ impl ModelServers {
         if !self.servers[upstream].has_all_of(&self.servers[host]) {
             ensure!(at_worst > PgRejoinMethod::Follow, "it has diverged from {upstream}");
             self.server(host).wal = self.servers[upstream].wal.clone();
+            self.server(host).replay = None;
             self.server(host).starts += 1;
         }
 
         self.server(host).upstream = Some(upstream.to_owned());
         self.server(host).saved_upstream = None;
         self.send_wal(upstream);
+        ensure!(self.streams_from(host).is_some(), "its replay is paused");
         Ok(())
     }
 
-    fn stop_replication(&mut self, host: &str, run: u64) -> Result<()> {
+    /// A paused standby has no final position.
+    fn stop_replication(&mut self, host: &str, run: u64) -> Result<ReplicaState> {
         self.check_position(host, None)?;
         let own = self.server(host);
         own.saved_upstream = own.upstream.take().map(|upstream| (upstream, run)).or(own.saved_upstream.take());
-        Ok(())
+
+        let is_final = !own.is_paused();
+        let is_replaying = is_final && own.replayed().len() < own.wal.len();
+        let position = is_final.then(|| position_after(&own.wal));
+        Ok(ReplicaState { is_final, is_replaying, position, ..self.replica_state(host) })
     }
 
     fn check_position(&self, host: &str, until: Option<&ReplicationPosition>) -> Result<()> {
@@ -279,7 +297,10 @@ impl ModelServers {
         }
 
         if !self.servers[host].is_primary() {
+            self.server(host).finish_replay();
             self.check_position(host, until)?;
+            // A promotion ends a pause.
+            self.server(host).replay = None;
             self.write(host, self.servers[host].timeline().max(last_timeline.unwrap_or(0)) + 1);
             self.server(host).is_in_recovery = false;
             self.server(host).has_standby_signal = false;

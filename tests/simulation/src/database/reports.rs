@@ -5,7 +5,7 @@ use baton_model::{
     replication::{ReplicaState, ReplicationPosition, StreamPosition},
 };
 
-use super::{ModelServer, ModelServers};
+use super::{ModelServer, ModelServers, WalRecord};
 
 const SYSTEM: &str = "1";
 
@@ -14,14 +14,20 @@ pub(super) fn offset_after(records: usize) -> u64 {
     records as u64 * 100 + 1
 }
 
+pub(super) fn position_after(wal: &[WalRecord]) -> ReplicationPosition {
+    let timeline = wal.last().map_or(1, |record| record.timeline);
+    let stream = StreamPosition { timeline: timeline.into(), offset: offset_after(wal.len()) };
+    ReplicationPosition { system_id: SYSTEM.to_owned(), streams: [("wal".to_owned(), stream)].into() }
+}
+
 impl ModelServer {
     fn offset(&self) -> u64 {
         offset_after(self.wal.len())
     }
 
+    /// The end of the WAL that the server has written or replayed.
     pub(super) fn position(&self) -> ReplicationPosition {
-        let wal = StreamPosition { timeline: self.timeline().into(), offset: self.offset() };
-        ReplicationPosition { system_id: SYSTEM.to_owned(), streams: [("wal".to_owned(), wal)].into() }
+        position_after(self.replayed())
     }
 }
 
@@ -33,6 +39,7 @@ impl ModelServers {
             incarnation: own.is_running.then(|| own.starts.to_string()),
             position: (own.is_running || own.was_stopped_cleanly).then(|| own.position()),
             is_streaming: self.streams_from(host).is_some(),
+            is_paused: own.is_paused(),
             downstreams: self.downstreams(host),
             quorum: own.is_primary().then(|| own.quorum.clone()),
             ..ReplicaState::default()
@@ -57,7 +64,7 @@ impl ModelServers {
             state: "streaming".to_owned(),
             sync: if own.quorum.standbys.contains(&name) { "quorum" } else { "async" }.to_owned(),
             behind: own.offset() - self.servers[&name].offset(),
-            replayed: self.servers[&name].offset(),
+            replayed: offset_after(self.servers[&name].replayed().len()),
             name_is_shared: false,
             is_stalled: false,
             is_confirming: true,
@@ -70,7 +77,8 @@ impl ModelServers {
             system: SYSTEM.to_owned(),
             timeline: own.timeline(),
             wal: own.is_running.then(|| own.offset()),
-            replayed: own.is_standby().then(|| own.offset()),
+            replayed: own.is_standby().then(|| offset_after(own.replayed().len())),
+            paused: own.is_paused(),
             upstream: self.streams_from(host).map(|upstream| format!("{upstream}:5432")),
             streaming: self.streams_from(host).is_some(),
             name: Some(host.to_owned()),

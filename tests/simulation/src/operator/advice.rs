@@ -13,6 +13,8 @@ use crate::plan::outage::GROUP;
 
 /// The verb under which a recommended command is logged, with its line as the token.
 pub const ADVICE: &str = "advice";
+/// The verb under which the forecasts are logged, with their JSON as the token.
+pub const FORECAST: &str = "forecast";
 
 /// While the service is down, only the critical alerts and the forecast count.
 fn find_advice(view: &GroupView, is_down: bool) -> Option<String> {
@@ -40,18 +42,29 @@ impl SimulatedOperator {
 
         let is_busy = view.open_run.as_ref().is_some_and(|run| !run.is_halted());
         let Some(line) = find_advice(&view, is_down).filter(|_| !is_busy) else { return Ok(()) };
-        self.log.begin(OperatorRequestRecord {
-            operator: self.name.clone(),
-            verb: ADVICE.to_owned(),
-            run: None,
-            token: line.clone(),
-            sent: self.ground.tick(),
-            acknowledged: false,
-        });
+        self.note(ADVICE, line.clone());
 
         // The plan of a rejoin asks for this if the member may have diverged.
         let consent = if line.contains(" rejoin ") { " --accept-data-loss" } else { "" };
         self.run_line(&format!("{line}{consent}")).await
+    }
+
+    pub(super) async fn read_forecast(&mut self) -> Result<(), CliError> {
+        let view = self.group(GROUP).await?;
+        self.note(FORECAST, serde_json::to_string(&view.forecast).expect("a forecast has string keys"));
+        Ok(())
+    }
+
+    fn note(&self, verb: &str, token: String) {
+        let (operator, sent) = (self.name.clone(), self.ground.tick());
+        self.log.begin(OperatorRequestRecord {
+            operator,
+            verb: verb.to_owned(),
+            run: None,
+            token,
+            sent,
+            acknowledged: false,
+        });
     }
 
     pub(super) async fn run_line(&mut self, line: &str) -> Result<(), CliError> {

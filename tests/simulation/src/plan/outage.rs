@@ -6,12 +6,14 @@ use super::{
     AGENTS, InjectedFault, OPERATORS, PlannedEventKind, PlannedSimulationEvent, SimulationPlan, pick_name,
     random_duration,
 };
-use crate::{coordinator, operator::OperatorCommand, random_streams::NamedRandomStream};
+use crate::{coordinator, database::faults::ServerFault, operator::OperatorCommand, random_streams::NamedRandomStream};
 
 pub const FIRST_SEED: u64 = 3_000_000;
 pub const GROUP: &str = "orders";
 /// A power cut of this many ticks loses the host until the group serves again.
 pub const LOST: u64 = 10_000_000;
+pub const SERVER_FAULTS: [ServerFault; 3] =
+    [ServerFault::PausedReplay, ServerFault::SlowReplay, ServerFault::FailingQueries];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutageScenario {
@@ -69,12 +71,13 @@ fn random_event(rng: &mut NamedRandomStream, scenario: OutageScenario, survivor:
     let who = if rng.one_in(3) { pick_name(rng, &coordinator::NAMES) } else { host.clone() };
     let ticks = random_duration(rng);
 
-    PlannedEventKind::Fault(match rng.up_to(11) {
+    PlannedEventKind::Fault(match rng.up_to(13) {
         0..=3 => InjectedFault::PowerCut { ticks: if host == survivor { 3_000 } else { LOST }, who: host },
         4 => InjectedFault::PowerCut { who, ticks },
         5 => InjectedFault::Kill { who },
         6 => InjectedFault::Isolate { who, out: true, inward: true, ticks },
         7..=8 => InjectedFault::Dies { host, service: "postgresql".to_owned() },
+        9..=10 => InjectedFault::Impairs { host, fault: *rng.pick(&SERVER_FAULTS), ticks: 500 + ticks },
         _ => {
             let line = match rng.up_to(6) {
                 0..=2 => format!("baton run {GROUP} switchover --to {host}"),

@@ -21,6 +21,7 @@ enum FaultToRevert {
     Slow(NetworkNodeIndex, NetworkNodeIndex),
     SlowDisk(usize),
     MachinePause(usize),
+    Server(String),
 }
 
 impl Simulator {
@@ -40,7 +41,7 @@ impl Simulator {
         self.nodes.iter().position(|sim_node| sim_node.name == name).expect("the plan names an existing node")
     }
 
-    fn inject_fault(&mut self, fault: &InjectedFault) {
+    pub(super) fn inject_fault(&mut self, fault: &InjectedFault) {
         self.trace.record("", format!("!! {fault:?}"));
         match fault {
             InjectedFault::Kill { who: name } => self.kill(self.node_index(name)),
@@ -119,6 +120,10 @@ impl Simulator {
                     self.hosts.set_running(host, service, false);
                 }
             }
+            InjectedFault::Impairs { host, fault, ticks } => {
+                self.database.lock().inject(host, *fault);
+                self.faults.ends.push((self.tick + ticks, FaultToRevert::Server(host.clone())));
+            }
             // Nothing to do: the host's watchdog was already removed when the simulation was created.
             InjectedFault::Unwatched { .. } => {}
             InjectedFault::StartsFreely { host } => self.hosts.remove_start_condition(host),
@@ -180,6 +185,7 @@ impl Simulator {
             FaultToRevert::Slow(from, to) => self.network.slow(from, to, 0),
             FaultToRevert::SlowDisk(at) => self.nodes[at].disk.set_sync_delay(0),
             FaultToRevert::MachinePause(at) => self.set_machine_paused(at, false),
+            FaultToRevert::Server(host) => self.database.lock().end_faults(&host),
         }
     }
 

@@ -49,6 +49,8 @@ impl Simulator {
         let lost_commits = self.database.lock().count_lost_commits();
         if lost_commits > 0 && !self.followed_advice().iter().any(|line| line.contains("--accept-data-loss")) {
             self.record_violation("no lost commit", format!("{lost_commits} commits were lost without consent"));
+        } else {
+            self.check_forecast(scenario);
         }
         // Samples keep the log growing, so the coordinators never come to rest for a comparison of their states.
         false
@@ -76,7 +78,7 @@ impl Simulator {
         }
     }
 
-    fn wait_for_command(&mut self, command: OperatorCommand) -> bool {
+    pub(super) fn wait_for_command(&mut self, command: OperatorCommand) -> bool {
         let (before, _) = self.operator_log.finished();
         self.send_command(self.node_index(OPERATORS[1]), command);
         while self.operator_log.finished().0 == before && self.step() {}
