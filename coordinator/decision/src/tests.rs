@@ -13,8 +13,8 @@ use baton_model::{
     assignment::{ComponentHealth, ComponentProbeResult},
     author::{ChangeActor, ChangeAuthor},
     data_loss::{HostSamples, TimestampedHostSample},
-    ids::HostName,
-    replication::{ReplicaState, ReplicationProgress},
+    ids::{HostName, MemberName},
+    replication::{MemberReplicationStatus, ReplicaState, ReplicationProgress},
     time::{Moment, TimeSpan},
 };
 use baton_planner::expand::{BuiltInProduct, ExpansionFileSources, NEWEST_LEVEL, expand_group};
@@ -28,8 +28,12 @@ use crate::{
     *,
 };
 
+mod failover_choice;
+mod forecasts;
 mod generated;
 mod leader;
+mod open_runs;
+mod repair_conditions;
 
 const LOSS_TIME: Moment = Moment(10_000_000);
 /// Each member has the name of its host.
@@ -90,11 +94,16 @@ impl Setup {
     }
 
     fn snapshot(self) -> GroupSnapshot {
+        self.snapshot_with("")
+    }
+
+    /// Appends `extra` to the group file.
+    fn snapshot_with(self, extra: &str) -> GroupSnapshot {
         let hosts = &SERVERS[..self.servers];
         let list = |line: fn(&str) -> String| String::from_iter(hosts.iter().map(|host| line(host)));
         let file = format!(
             "group: orders\nuse: postgresql@{}\nprimary: a\nmembers:\n{}hosts:\n{}vars: {{ version: 15 }}\n\
-             automatic: {{ mode: {} }}\nreplication: {{ synchronous: {{ count: {} }} }}\n",
+             automatic: {{ mode: {} }}\nreplication: {{ synchronous: {{ count: {} }} }}\n{extra}",
             self.version,
             list(|host| format!("  {host}: {{ hosts: {{ database: {host} }} }}\n")),
             list(|host| format!("  {host}: {{ address: {host} }}\n")),
@@ -220,6 +229,19 @@ fn observe(base: &GroupSnapshot, servers: &[Server]) -> GroupSnapshot {
     };
     snapshot.reports = ["c1", "c2", "c3"].map(report).into();
     snapshot
+}
+
+fn group_mut(snapshot: &mut GroupSnapshot) -> &mut baton_engine::state::Group {
+    Arc::make_mut(&mut snapshot.state).groups.get_mut(&snapshot.definition.name).unwrap()
+}
+
+fn status_mut<'a>(snapshot: &'a mut GroupSnapshot, member: &str) -> &'a mut MemberReplicationStatus {
+    snapshot.observed.replication.get_mut(&name::<MemberName>(member)).unwrap()
+}
+
+fn sample_mut<'a>(snapshot: &'a mut GroupSnapshot, host: &str) -> &'a mut TimestampedHostSample {
+    let hosts = snapshot.observed.samples.values_mut().next().unwrap();
+    &mut hosts.get_mut(&name::<HostName>(host)).unwrap().latest
 }
 
 /// Follows the decisions about one group. Each proposal is applied, but the replicated state does not change.

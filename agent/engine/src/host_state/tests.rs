@@ -369,6 +369,15 @@ fn components_enabled_at_boot_are_reported_per_group() {
 }
 
 #[test]
+fn full_disk_is_reported_until_it_has_room() {
+    let mut state = state(assignment(HostRole::Primary, 10), 0);
+    for problem in [Some("the disk is full".to_owned()), None] {
+        state.set_disk_problem(problem.clone());
+        assert_eq!(state.lease_reports(0)[0].starts_at_boot, problem);
+    }
+}
+
+#[test]
 fn host_that_has_not_run_self_test_cannot_become_leased_primary() {
     let of = |part, lease| {
         let mut state = state(RoleAssignment { lease, ..assignment(part, 7) }, 0);

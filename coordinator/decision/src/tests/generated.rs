@@ -39,16 +39,16 @@ fn outages() -> impl Strategy<Value = Outage> {
     })
 }
 
-fn forecast_of(snapshot: &GroupSnapshot, scope: LossScope) -> ForecastOutcome {
+pub(super) fn forecast_of(snapshot: &GroupSnapshot, scope: LossScope) -> ForecastOutcome {
     let coordinators = [VotingCoordinator { is_up: true, ..VotingCoordinator::default() }];
-    let failed = &FailedRecoveries::default();
+    let failed = &FailedRecoveries::find(&snapshot.state, snapshot.name(), &snapshot.observed).unwrap();
     let input =
         ForecastInput { snapshot, failed, failing_samples: &[], coordinators: &coordinators, fencing_obstacle: None };
     forecast(&input).into_iter().find(|own| own.loss == scope).unwrap().outcome
 }
 
 /// Reads the command as `baton` does, and asks the planner and admission.
-fn check_admitted(snapshot: &GroupSnapshot, command: &str) {
+pub(super) fn check_admitted(snapshot: &GroupSnapshot, command: &str) {
     let words = Vec::from_iter(command.split(' '));
     let (runbook, options) = match &words[1..] {
         ["run", "orders", runbook, options @ ..] | [runbook, "orders", options @ ..] => (runbook, options),

@@ -8,7 +8,7 @@ fn leader_of(setup: Setup, servers: &[Server]) -> ModelLeader {
     ModelLeader::new(observe(&setup.snapshot(), servers))
 }
 
-fn describe((at, step): &(u64, NextStep)) -> String {
+pub(super) fn describe((at, step): &(u64, NextStep)) -> String {
     match step {
         NextStep::Start(RunRequest { candidate: Candidate::Repair(repair), .. }) => {
             format!("{at}: {} {}", repair.name, repair.member)
@@ -19,7 +19,7 @@ fn describe((at, step): &(u64, NextStep)) -> String {
     }
 }
 
-fn first_recovery(leader: &mut ModelLeader) -> String {
+pub(super) fn first_recovery(leader: &mut ModelLeader) -> String {
     leader.run(60, is_recovery).map_or_else(|| "none".to_owned(), describe)
 }
 

@@ -408,6 +408,43 @@ fn restarted_primary_drops_and_flags_absent_standby() {
 }
 
 #[test]
+fn restarted_primary_drops_and_flags_paused_standby() {
+    let mut fixture = replicated("lease", 0);
+    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(9) });
+    fixture.start(vec![
+        vec![query_step("1", "replica.stop_replication", &["h1"]), query_step("2", "replica.status", &["h2", "h3"])],
+        vec![replica_step("3", "replica.promote", &["h1"], json!({}))],
+    ]);
+
+    answer(&mut fixture, "h1", stopped(120));
+    for (host, is_paused) in [("h2", false), ("h3", true)] {
+        let state = json!({ "incarnation": "first", "position": position(110), "is_paused": is_paused });
+        answer(&mut fixture, host, Some(state));
+    }
+    assert_eq!((ordered(&fixture, "quorum"), possibly_diverged(&fixture)), (quorum(1, &["h2"]), vec!["db3"]));
+}
+
+#[test]
+fn paused_standby_is_synchronous_only_if_commits_would_block() {
+    for (min, expected) in [(0, quorum(0, &[])), (1, quorum(1, &["h2"]))] {
+        let mut fixture = replicated("lease", min);
+        fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(9) });
+        let set = replica_step("2", "replica.set_synchronous", &["h1"], json!({}));
+        fixture.start(vec![vec![query_step("1", "replica.status", &HOSTS)], vec![set]]);
+
+        answer(&mut fixture, "h1", Some(json!({ "is_primary": true, "downstreams": HOSTS })));
+        for host in ["h2", "h3"] {
+            answer(
+                &mut fixture,
+                host,
+                Some(json!({ "incarnation": "first", "is_streaming": true, "is_paused": true })),
+            );
+        }
+        assert_eq!(ordered(&fixture, "quorum"), expected, "min {min}");
+    }
+}
+
+#[test]
 fn restored_primary_is_not_promoted_again() {
     for (own, standby, reason) in [(90, 90, "may come from an old copy"), (110, 120, "h2 has data that h1 lacks")] {
         let mut fixture = replicated("lease", 0);

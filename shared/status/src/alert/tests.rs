@@ -164,6 +164,22 @@ fn route_that_failed_earlier_gives_neither_time_nor_remedy_of_outage() {
 }
 
 #[test]
+fn cloned_primary_gets_no_failover_advice_unless_clone_is_refused() {
+    for (is_refused, expected) in [
+        (false, ["!! shop/duplicate/db1 -", "!! shop/serving/db -"]),
+        (true, ["! shop/duplicate/db1 -", "!! shop/serving/db baton plan shop takeover"]),
+    ] {
+        let mut view = group(json!({ "components": [component("db1", "a", "failed")] }));
+        let duplicate = json!({ "since": 500, "addresses": ["10.0.0.9"], "is_refused": is_refused });
+        view.members[0].hosts[0].duplicate_agent = serde_json::from_value(duplicate).unwrap();
+
+        let (mut alerts, _) = alert_summary(&view);
+        alerts.sort();
+        assert_eq!(alerts, expected);
+    }
+}
+
+#[test]
 fn every_alert_has_severity_and_suggested_command() {
     let component = |host: &str, member: &str, health: &str| {
         json!({
