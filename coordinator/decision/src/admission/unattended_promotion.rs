@@ -90,7 +90,7 @@ fn explain_missing_proof(group: &Group, observed: &GroupObservation, subscriptio
         _ if observed.is_connected(old) => return None,
         1.. if let Some(subscription) = &subscription => {
             return Some(format!(
-                "it may lack rows that subscription {subscription} has confirmed with synchronous_commit = off. While \
+                "it may lack rows of subscription {subscription}, which may have synchronous_commit = off. While \
                  {old} is up, \"baton run GROUP synchronous\" corrects that setting"
             ));
         }

@@ -162,7 +162,7 @@ fn failover_without_repairs_needs_consent_for_an_asynchronous_subscription() {
         poll_until(RECOVERY_TIMEOUT, "the refusal", || {
             let plan = group.cluster.baton(&["plan", NAME, "failover"])?;
             let text = String::from_utf8([plan.stdout, plan.stderr].concat())?;
-            ensure!(text.contains("rows that subscription feed"), "{text}");
+            ensure!(text.contains("rows of subscription feed"), "{text}");
             Ok(())
         })?;
         group.run("failover", &[]).err().context("the role has moved")?;
