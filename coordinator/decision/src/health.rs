@@ -123,7 +123,7 @@ pub fn assess(snapshot: &GroupSnapshot, previous: GroupHealth) -> GroupHealth {
     if let Some(holding) = &evaluated {
         health.needed = Some(holding.iter().chain(&open_repair).cloned().collect());
     }
-    let mut holding = evaluated.unwrap_or_default();
+    let mut holding = evaluated.filter(|_| repairs::active_policy(snapshot).is_some()).unwrap_or_default();
     holding.extend(auto_start::find_needed(snapshot, health.attempts.restarted_after));
     // A repair starts again only if its condition still holds for the whole delay after the run.
     holding.retain(|repair| Some(repair) != open_repair.as_ref());

@@ -35,8 +35,8 @@ mod conditions;
 pub(crate) mod stuck_runs;
 mod write_outage;
 
-/// Returns the policy, if its repairs are evaluated now. They continue while automatic failover is disarmed.
-fn active_policy(snapshot: &GroupSnapshot) -> Option<&FailoverPolicy> {
+/// Returns the policy, if its repairs may start now. They continue while automatic failover is disarmed.
+pub(crate) fn active_policy(snapshot: &GroupSnapshot) -> Option<&FailoverPolicy> {
     let group = snapshot.group();
     let is_allowed = group.automatic.paused.is_none() && group.unsettled.is_none() && group.emergency.is_empty();
     snapshot.policy().filter(|policy| is_allowed && !policy.repairs.is_empty())
@@ -54,14 +54,14 @@ fn rule_of(snapshot: &GroupSnapshot, repair: &RepairTarget) -> Option<RepairDefi
     declared_rule(snapshot, repair).cloned().or_else(|| Some(built_in()?.1))
 }
 
-/// Returns the repairs whose condition holds, apart from `auto-start`, or `None` if the conditions do not count now.
+/// Returns the repairs whose condition holds, apart from `auto-start`, or `None` if a run has control.
 pub(crate) fn evaluate(snapshot: &GroupSnapshot) -> Option<BTreeSet<RepairTarget>> {
     let open_run = snapshot.state.open_run_class(snapshot.name());
     let gives_way = open_run == Some(OpenRunClass::YieldsInOutage);
     // While clients can commit, leave such a run to the operator, who may want to retry or finish it.
     let is_busy =
         open_run.is_some_and(OpenRunClass::has_control) || (gives_way && !write_outage::needs_repair(snapshot));
-    let policy = active_policy(snapshot).filter(|_| !is_busy)?;
+    let policy = snapshot.policy().filter(|policy| !is_busy && !policy.repairs.is_empty())?;
 
     let inputs = ConditionInputs::new(snapshot, policy);
     // Owed steps send clients to the primary.

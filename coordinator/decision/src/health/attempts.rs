@@ -57,8 +57,10 @@ impl Attempts {
         self.rejected.remove(&Candidate::Failover);
     }
 
-    /// The change may have removed the obstacle. A refusal needs no record of its end once the role has moved.
+    /// The change may have removed an obstacle, or turned the mode on. A refusal needs no record of its end once the
+    /// role has moved.
     pub fn note_new_revision(&mut self, has_role_moved: bool) {
+        self.rejected.retain(|_, own| !matches!(own.latest.obstacle, Obstacle::ObserveOnly(_)));
         if has_role_moved {
             self.forget_failover();
             self.has_open_refusal = false;
@@ -136,8 +138,13 @@ impl GroupHealth {
     }
 
     pub fn refused_runs(&self) -> Vec<RefusedRunView> {
-        let recorded = self.attempts.rejected.values().filter_map(|own| own.recorded.as_ref());
-        recorded.filter_map(|(rejection, since)| rejection.view(*since)).collect()
+        let view = |own: &RejectedCandidate| {
+            let (recorded, since) = own.recorded.as_ref()?;
+            // The log has only the first reason of a repair.
+            let latest = own.latest.view(*since).filter(|view| view.repair.is_some());
+            latest.or_else(|| recorded.view(*since))
+        };
+        self.attempts.rejected.values().filter_map(view).collect()
     }
 
     /// Returns the next entry that the log lacks. `rejected` are the rejections of the decision in progress.

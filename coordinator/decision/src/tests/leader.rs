@@ -208,3 +208,21 @@ fn rejoin_is_promised_only_if_its_condition_may_hold() {
     let only_b = Some("member.detached && member.responding && member.name == 'b'");
     assert!(may_rejoin(only_b, "b") && !may_rejoin(only_b, "c"));
 }
+
+#[test]
+fn repair_that_was_only_observed_starts_once_the_mode_is_on() {
+    let mut leader = leader_of(Setup { automation: Automation::Observe, ..USUAL }, &[UP, UP, HostLost]);
+    assert!(leader.run(60, |_| true).map(describe).unwrap().contains("would have started repair detach of c"));
+
+    let now = leader.snapshot.clock;
+    leader.snapshot = observe(&USUAL.snapshot(), &[UP, UP, HostLost]);
+    Arc::make_mut(&mut leader.snapshot.state).groups.values_mut().for_each(|group| group.revision += 1);
+    leader.advance_to(now);
+    assert_eq!(leader.run(60, |_| true).map(describe).as_deref(), Some("500: detach c"));
+}
+
+#[test]
+fn needed_repairs_stay_current_during_a_pause() {
+    let leader = leader_of(Setup { automation: Automation::Paused, ..USUAL }, &[UP, UP, UP]);
+    assert_eq!(leader.health.needed, Some(BTreeSet::new()));
+}
