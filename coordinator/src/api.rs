@@ -20,7 +20,7 @@ mod revoke;
 mod drift;
 mod discovery;
 mod confirm;
-mod views;
+pub(crate) mod views;
 mod masking;
 mod members;
 mod force_quorum;

@@ -250,7 +250,7 @@ impl AlertSource for OperatorApi {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use std::{cell::Cell, rc::Rc, sync::Arc};
 
     use baton_engine::command::LogCommand;
