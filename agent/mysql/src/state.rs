@@ -190,14 +190,18 @@ impl Client<'_> {
         ];
         if queries != [None; 3] {
             let (key, limit) = (format!("{} {tables}", check_key(state)), self.context.time_left() / 2);
-            let reading = self.query(queries.map(|query| query.unwrap_or(NO_QUERY)));
+            let mut is_current = false;
+            let reading = async {
+                self.query(queries.map(|query| query.unwrap_or(NO_QUERY))).await.inspect(|_| is_current = true)
+            };
             let checked = DETAIL_CHECKS.run(self.context, key, limit, reading).await?;
             state.warnings.extend(checked.warning(self.host, "tables, events and binary log filters"));
-            state.databases_unknown = checked.result.is_none();
 
             let [databases, binlog, scheduled] = checked.result.unwrap_or_default();
             state.sampled_events = events::sample(&scheduled, state.events.is_scheduler_on);
-            state.databases = describe_databases(&databases);
+            // An old count would make the replicas seem to lack a table that was dropped since.
+            state.databases_unknown = !is_current;
+            state.databases = if is_current { describe_databases(&databases) } else { Vec::new() };
             state.has_binlog_filter = binlog.iter().any(|row| row.has_value_under("binlog_"));
         }
         state.has_own_data &= state.databases_unknown || !state.databases.is_empty();

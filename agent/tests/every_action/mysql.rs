@@ -205,7 +205,8 @@ async fn sample_survives_diagnostics_that_fail_or_hang() {
     let mut params = pair.with_server(1, json!({ "tables": true }));
     let client = params["server"]["client"].clone();
 
-    for fault in ["exit 1", "exec sleep 600"] {
+    let mut unchecked = Vec::new();
+    for (fault, is_broken) in [("exit 1", true), (":", false), ("exit 1", true), ("exec sleep 600", true)] {
         let script = format!(r#"sql=$(cat); case $sql in *"AS size"*) {fault};; esac; exec {client} "$@" <<< "$sql""#);
         params["server"]["client"] = json!(fixture.script("client", &script));
         let action = baton_agent_actions::bind(&Action::parse("mysql.state", &params).expect("parameters"));
@@ -213,7 +214,9 @@ async fn sample_survives_diagnostics_that_fail_or_hang() {
         let data = action.expect("an action").act(&context).await.expect("a sample").data;
 
         let status = <dyn Database>::status(&MySql, &"h2".parse().expect("a name"), &data, None).expect("a status");
-        assert_eq!((status.role, status.objects_unknown), (ReplicationRole::Standby, true), "{fault}");
-        assert_eq!(status.warnings.iter().filter(|own| own.starts_with("not checked")).count(), 2, "{status:?}");
+        assert_eq!((status.role, status.objects_unknown), (ReplicationRole::Standby, is_broken), "{fault}");
+        unchecked.push(status.warnings.iter().filter(|own| own.starts_with("not checked")).count());
     }
+    // A single failure after a success raises no warning.
+    assert_eq!(unchecked, [2, 0, 0, 2]);
 }
