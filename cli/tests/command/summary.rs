@@ -131,6 +131,7 @@ fn earlier_failover_is_not_shown_while_the_service_is_unknown() {
 fn planned_restart_raises_no_alert_after_an_earlier_refusal() {
     let mut group = situations::named("healthy");
     group.automatic = situations::named("agent dead").automatic;
+    group.automatic.as_mut().unwrap().refused.clear();
     let mut run = situations::named("failing over").open_run.unwrap();
     (run.runbook, run.kind) = ("restart".parse().unwrap(), RunbookKind::Maintenance);
     (run.transfer, run.trigger) = (None, None);

@@ -128,7 +128,7 @@ impl RunFixture {
         let report = Box::new(TaskReport {
             outcome,
             summary: String::new(),
-            fault: (!outcome.is_success()).then(|| Fault::new("BTN-0001", "it went wrong", "")),
+            fault: (!outcome.is_success()).then(|| Fault::new(btn::INVALID_PLAN, "it went wrong", "")),
             output: Default::default(),
             data: Default::default(),
             attachments: Vec::new(),
