@@ -591,7 +591,7 @@ mod tests {
 
     #[tokio::test]
     async fn standby_with_merged_databases_is_seen_to_be_behind() {
-        let connection = "{ kind: sqlserver, host: db, user: baton, password: \"${secret('sql')}\" }";
+        let connection = "{ kind: sqlserver, host: db, database: master, user: baton, password: \"${secret('sql')}\" }";
         let sample =
             format!("{{ on: database, action: {{ mssql.ag.sample: {{ connection: {connection}, group: ag }} }} }}");
         let directory = tempfile::tempdir().expect("a directory");
