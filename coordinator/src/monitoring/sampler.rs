@@ -17,14 +17,11 @@ use std::{
 
 use baton_engine::{
     command::LogCommand,
-    level::FeatureLevel,
     state::{self, MemberUnavailability},
 };
 use baton_log::RaftLog;
 use baton_model::{
-    action::ActionSpec,
     data_loss::{GroupSamples, HostSamples, TimestampedHostSample, format_duration},
-    group::{SAMPLE_BYTES_MAX, STORED_SAMPLE_BYTES_MAX},
     ids::{GroupName, HostName, MemberName, SampleName},
     outcome::Fault,
     replication::MemberReplicationStatus,
@@ -47,6 +44,7 @@ use crate::{
 };
 
 mod lag_history;
+mod prepare;
 mod replay_rate;
 mod replication;
 
@@ -149,30 +147,6 @@ impl HostStatusPollState {
             }
         }
     }
-}
-
-/// Leaves out the details of a large response.
-fn shrink(query: &HostStatusQuery, mut response: TimestampedHostSample) -> TimestampedHostSample {
-    if let Some(database) = query.action.as_ref().ok().and_then(|own| ActionSpec::of(&own.action).database) {
-        database.shrink_if_too_large(&mut response.data);
-    }
-    response
-}
-
-/// Fails if the engine would refuse the response at this feature level.
-fn check_size(query: &HostStatusQuery, response: &TimestampedHostSample, level: FeatureLevel) -> Result<(), Fault> {
-    let bytes = response.data.to_string().len();
-    if bytes <= if level >= FeatureLevel(10) { STORED_SAMPLE_BYTES_MAX } else { SAMPLE_BYTES_MAX } {
-        return Ok(());
-    }
-
-    let HostStatusQuery { sample, host, .. } = query;
-    let message = format!(
-        "the result of periodic query {sample} from {host} was discarded: {bytes} bytes exceeds the size limit."
-    );
-    let remedy =
-        "Split the query into several entries under \"samples\" in the group file, with fewer databases in each.";
-    Err(Fault::new(btn::SAMPLE_DISCARDED, message, remedy))
 }
 
 /// Whether a response must be committed to the Raft log.
@@ -315,38 +289,6 @@ impl HostStatusSampler {
     /// Returns a standby's highest lag in milliseconds for each recent minute, oldest first.
     pub fn lag_history(&self, group: &GroupName, member: &MemberName) -> Vec<Option<u64>> {
         self.lock().lag.get(group).map(|history| history.of(member)).unwrap_or_default()
-    }
-
-    /// Returns the response as it is stored. It is shrunk first, because the samples that it is compared with are, and
-    /// again afterwards, because it inherits parts of the previous one.
-    fn prepare(
-        &self,
-        group: &GroupName,
-        query: &HostStatusQuery,
-        response: TimestampedHostSample,
-    ) -> Result<TimestampedHostSample, Fault> {
-        let response = shrink(query, self.annotate(group, query, shrink(query, response)));
-        check_size(query, &response, self.log.with(|replica| replica.state.level))?;
-        Ok(response)
-    }
-
-    /// Adds replication progress to a host's status sample, computed from the earlier samples.
-    fn annotate(
-        &self,
-        group: &GroupName,
-        query: &HostStatusQuery,
-        mut response: TimestampedHostSample,
-    ) -> TimestampedHostSample {
-        if let Some(status_query) = &query.replication
-            && let Some((_, times)) = self.primary_and_times(group)
-        {
-            let (queries, samples) = (self.group_queries(group), self.samples(group));
-            let progress = replication::progress(query, &response, &queries, &samples, times, self.proposer.now());
-            response.progress = progress.unwrap_or_default();
-            let previous = samples.get(&query.sample).and_then(|hosts| hosts.get(&query.host)?.primary());
-            status_query.database.carry_over(&mut response.data, previous.map(|previous| &previous.data));
-        }
-        response
     }
 
     pub fn group_queries(&self, group: &GroupName) -> Arc<Vec<HostStatusQuery>> {
@@ -587,33 +529,5 @@ mod tests {
         assert!(should_commit(&sample(1_010_000, 8), Some(&committed)));
         assert!(!should_commit(&sample(1_059_999, 7), Some(&committed)), "a new timestamp alone is not a change");
         assert!(should_commit(&sample(1_060_000, 7), Some(&committed)));
-    }
-
-    #[tokio::test]
-    async fn standby_with_merged_databases_is_seen_to_be_behind() {
-        let connection = "{ kind: sqlserver, host: db, database: master, user: baton, password: \"${secret('sql')}\" }";
-        let sample =
-            format!("{{ on: database, action: {{ mssql.ag.sample: {{ connection: {connection}, group: ag }} }} }}");
-        let directory = tempfile::tempdir().expect("a directory");
-        let file = format!("{}samples: {{ ag: {sample} }}\n", crate::fixtures::UNFENCED);
-        let sampler = crate::api::views::tests::api(directory.path(), &file).await.sampler;
-        let shop: GroupName = "shop".parse().expect("a name");
-
-        let mut behind = Vec::new();
-        let servers = [("PRIMARY", "1234567000012345600001"), ("SECONDARY", "1234566000012345600001")];
-        for (query, (role, lsn)) in sampler.group_queries(&shop).iter().zip(servers) {
-            let row = |number: usize| {
-                json!({
-                    "name": format!("{number:0128}"), "is_local": true, "is_joined": true, "database_state": "ONLINE",
-                    "synchronization_state": "SYNCHRONIZING", "last_hardened_lsn": lsn, "last_commit_lsn": lsn,
-                })
-            };
-            let data = json!({ "role": role, "databases": Vec::from_iter((0..400).map(row)) });
-            let response = TimestampedHostSample::new(sampler.proposer.now(), data);
-            let response = sampler.prepare(&shop, query, response).expect("it fits");
-            behind.push(response.progress.behind_since.is_some());
-            sampler.lock().entry(&(shop.clone(), query.sample.clone(), query.host.clone())).latest = Some(response);
-        }
-        assert_eq!(behind, [false, true]);
     }
 }
