@@ -63,7 +63,7 @@ fn hung_dry_run_of_failover_does_not_hold_up_restart() {
 }
 
 #[test]
-fn refusal_is_recorded_once_and_so_is_its_end() {
+fn refusal_and_end_of_failure_are_recorded_once() {
     let base = USUAL.snapshot();
     let mut leader = ModelLeader::new(observe(&base, &[HostLost, UP, UP]));
     leader.can_log_in = true;
@@ -82,7 +82,7 @@ fn refusal_is_recorded_once_and_so_is_its_end() {
 }
 
 #[test]
-fn observe_mode_records_what_would_start_and_what_blocks_it() {
+fn observe_mode_records_each_due_run_and_its_blocker() {
     let records = |servers: &[Server]| {
         let mut leader = leader_of(Setup { automation: Automation::Observe, ..USUAL }, servers);
         leader.run(60, |_| false);
@@ -133,7 +133,7 @@ fn assessment_from_before_a_run_starts_nothing() {
 }
 
 #[test]
-fn refused_start_is_retried_soon_only_if_it_met_a_change() {
+fn refused_start_backs_off_unless_its_plan_was_outdated() {
     for (code, retry) in [(btn::PLAN_OUTDATED, 300), (btn::INVALID_PLAN, 10_100)] {
         let mut leader = leader_of(USUAL, &[Down, UP, UP]);
         leader.hangs = |request| matches!(request, EvidenceRequest::RepairPlan { .. });
@@ -155,7 +155,7 @@ fn lost_standby_is_detached_after_its_delay() {
 }
 
 #[test]
-fn host_check_from_before_the_last_heartbeat_counts_for_nothing() {
+fn host_check_older_than_last_heartbeat_is_ignored() {
     let mut leader = leader_of(USUAL, &[HostLost, UP, UP]);
     let request = EvidenceRequest::HostCheck { host: name("a"), unreachable_after: TimeSpan::from_secs(2) };
     let response = leader.respond(&request);
@@ -210,7 +210,7 @@ fn rejoin_is_promised_only_if_its_condition_may_hold() {
 }
 
 #[test]
-fn repair_that_was_only_observed_starts_once_the_mode_is_on() {
+fn repair_starts_after_mode_changes_from_observe_to_on() {
     let mut leader = leader_of(Setup { automation: Automation::Observe, ..USUAL }, &[UP, UP, HostLost]);
     assert!(leader.run(60, |_| true).map(describe).unwrap().contains("would have started repair detach of c"));
 
