@@ -38,8 +38,6 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE variable_name LIKE 'rpl_sem
     'offline_mode', 'max_connections', 'sync_binlog', 'event_scheduler', 'wsrep_on', 'group_replication_group_name', 'clone_max_concurrency')";
 const STATUS: &str =
     "SHOW GLOBAL STATUS WHERE variable_name LIKE 'rpl_semi_sync%' OR variable_name = 'threads_connected'";
-const EVENTS: &str = "SELECT status, MIN(CONCAT(event_schema, '.', event_name)) AS name FROM information_schema.events
-    GROUP BY status";
 const WAITING_SESSIONS: &str = "SELECT id, user, state FROM information_schema.processlist
     WHERE (user = 'system user' AND state LIKE 'Waiting for % lock')
     OR (user != 'system user' AND command IN ('Query', 'Execute') AND time >= 5
@@ -95,12 +93,11 @@ impl Client<'_> {
             STATUS,
             flavor.pick("SHOW ALL SLAVES STATUS", "SHOW REPLICA STATUS"),
             flavor.pick(MARIADB_FACTS, MYSQL_FACTS),
-            EVENTS,
             WAITING_SESSIONS,
             flavor.pick(MARIADB_LOCK, MYSQL_LOCK),
         ];
         let (results, has_timed_out) = self.query_despite(queries, Some(ServerError::LockWaitTimeout)).await?;
-        let [variables, status, channels, mut facts, events, sessions, locks] = results;
+        let [variables, status, channels, mut facts, sessions, locks] = results;
         let (variables, status) = (Row::of_variables(&variables), Row::of_variables(&status));
         let facts = facts.pop().ok_or_else(|| self.fault("a lock keeps it from reporting its GTIDs"))?;
 
@@ -135,7 +132,7 @@ impl Client<'_> {
                 .find(|name| variables.is_on(name))
                 .map(|name| format!("{name} is on")),
             congestion: find_congestion(&variables, &status, &clients),
-            events: parse_events(&variables, &events),
+            events: ScheduledEventsState { is_scheduler_on: variables.is_on("event_scheduler") },
             sampled_events: None,
             databases: Vec::new(),
             databases_unknown: false,
@@ -283,15 +280,6 @@ fn find_congestion(variables: &Row, status: &Row, stalled: &[&Row]) -> Option<St
         return Some("max_connections is reached".to_owned());
     }
     stalled.first().map(|row| format!("session {} cannot commit: {}", row.text("id"), row.text("state")))
-}
-
-fn parse_events(variables: &Row, rows: &[Row]) -> ScheduledEventsState {
-    let replica_disabled = rows.iter().find(|row| row.text("status").ends_with("SIDE_DISABLED"));
-    ScheduledEventsState {
-        is_scheduler_on: variables.is_on("event_scheduler"),
-        has_enabled: rows.iter().any(|row| row.text("status") == "ENABLED"),
-        replica_disabled: replica_disabled.map(|row| row.text("name").to_owned()),
-    }
 }
 
 pub(super) fn describe(state: &MySqlState) -> String {

@@ -207,7 +207,9 @@ async fn sample_survives_diagnostics_that_fail_or_hang() {
 
     let mut unchecked = Vec::new();
     for (fault, is_broken) in [("exit 1", true), (":", false), ("exit 1", true), ("exec sleep 600", true)] {
-        let script = format!(r#"sql=$(cat); case $sql in *"AS size"*) {fault};; esac; exec {client} "$@" <<< "$sql""#);
+        let script = format!(
+            r#"sql=$(cat); case $sql in *"AS size"* | *information_schema.events*) {fault};; esac; exec {client} "$@" <<< "$sql""#
+        );
         params["server"]["client"] = json!(fixture.script("client", &script));
         let action = baton_agent_actions::bind(&Action::parse("mysql.state", &params).expect("parameters"));
         let context = fixture.sample_context(Duration::from_secs(10));

@@ -192,10 +192,6 @@ pub struct SemiSyncSettings {
 #[serde(default)]
 pub struct ScheduledEventsState {
     pub is_scheduler_on: bool,
-    pub has_enabled: bool,
-    /// One of the events that are disabled as on a replica.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub replica_disabled: Option<String>,
 }
 
 /// The states of a primary's scheduled events, which its replicas do not record.
