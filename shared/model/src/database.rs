@@ -243,11 +243,23 @@ pub struct CommitEvidence {
 pub struct DurableLog {
     /// Stays the same when the server restarts, and changes when its data is restored from a backup.
     pub identity: String,
+    /// How far the log reached in each of the server's last incarnations. The list is stored with the log, and flushed
+    /// before it is reported, so an older copy of the log has an older list.
+    #[serde(default)]
+    pub ends: Vec<DurableLogEnd>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DurableLogEnd {
+    pub incarnation: String,
     /// Replay reaches this position without receiving more.
     pub end: ReplicationPosition,
-    /// Whether the log at the replay position was on the disk before the server started, and has not been fetched since.
-    #[serde(default)]
-    pub predates_start: bool,
+}
+
+impl DurableLog {
+    pub fn end_in(&self, incarnation: &str) -> Option<&ReplicationPosition> {
+        self.ends.iter().find(|own| own.incarnation == incarnation).map(|own| &own.end)
+    }
 }
 
 impl CommitEvidence {

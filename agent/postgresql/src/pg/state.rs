@@ -36,8 +36,7 @@ use crate::{
 const ROLE_QUERY: &str = "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'),
     floor(extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000)::int8,
     current_setting('primary_conninfo'), current_setting('cluster_name'),
-    (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay'), current_setting('fsync')::bool,
-    pg_size_bytes(current_setting('wal_segment_size'))";
+    (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay'), current_setting('fsync')::bool";
 
 const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
     slot_type = 'logical',
@@ -52,7 +51,7 @@ const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, 
 /// The query results behind a server's state.
 pub(super) enum ServerReplication {
     Down,
-    Standby { standby: StandbyReplicationState, senders: Vec<WalSenderState>, has_fsync: bool, segment_size: u64 },
+    Standby { standby: StandbyReplicationState, senders: Vec<WalSenderState>, has_fsync: bool },
     Primary { flushed: Lsn, senders: Vec<WalSenderState> },
 }
 
@@ -125,8 +124,7 @@ async fn query_state(
         let replayed = replication.replayed;
         let summary = format!("{} is a standby at {end}, replayed {replayed}, and follows {upstream}", server.name);
         let senders = read_wal_senders(&session).await?;
-        let (has_fsync, segment_size) = (row.get(6), row.get::<_, i64>(7).unsigned_abs());
-        (end, summary, ServerReplication::Standby { standby: replication, senders, has_fsync, segment_size })
+        (end, summary, ServerReplication::Standby { standby: replication, senders, has_fsync: row.get(6) })
     } else {
         let (end, standbys) = (read_flush_lsn(&session).await?, read_wal_senders(&session).await?);
         let lag_bytes = |standby: &WalSenderState| end.0.saturating_sub(standby.flushed.0);
@@ -137,7 +135,7 @@ async fn query_state(
             format!("{} is primary at {end}; standbys: {}", server.name, descriptions.collect::<Vec<_>>().join(", "));
 
         state.role = PgServerRole::Primary;
-        state.asynchronous_subscription = if is_sample { find_newest_subscription(&session).await? } else { None };
+        state.newest_subscription = if is_sample { find_newest_subscription(&session).await? } else { None };
         state.commits_stalled = has_stalled_commit(&session).await?;
         let silent = if is_sample { find_silent_standbys(&standbys, &session).await? } else { Vec::new() };
 

@@ -4,16 +4,16 @@
 
 use baton_model::{
     data_loss::TimestampedHostSample,
-    database::CommitEvidence,
+    database::{CommitEvidence, DurableLog},
     ids::HostName,
     replication::{ReplicaState, ReplicationPosition},
 };
 
 use crate::state::{Group, TrustedLog};
 
-/// Records how far the durable log of a trusted standby reaches. Moves the trust to a new incarnation that has the same
-/// copy of the data, and has replayed that far from its own disk. Forgets the record once an incarnation may have lost
-/// commits: it could fetch the log up to the record, and still lack those that were confirmed after it.
+/// Records how far the durable log of a trusted standby reaches. Moves the trust to a new incarnation that started from
+/// a log with that record in it, once it has replayed that far. The position alone proves nothing: a server could fetch
+/// the log up to the record, and still lack the commits that were confirmed after it.
 pub(crate) fn track_standby_log(group: &mut Group, host: &HostName, sample: &TimestampedHostSample) {
     let replication = &mut group.replication;
     replication.trusted_logs.retain(|host, _| replication.set.standbys.contains_key(host));
@@ -29,11 +29,10 @@ pub(crate) fn track_standby_log(group: &mut Group, host: &HostName, sample: &Tim
 
     if trusted.as_ref() != Some(&incarnation) {
         let recorded = replication.trusted_logs.get(host).filter(|own| trusted.as_ref() == Some(&own.incarnation));
-        let same_copy = recorded.filter(|own| log.as_ref().is_some_and(|log| log.identity == own.log.identity));
-        let is_own_log = log.as_ref().is_some_and(|log| log.predates_start);
-        match same_copy.map(|own| has_reached(&position, &own.log.end)) {
-            Some(true) if is_own_log => *trusted = Some(incarnation.clone()),
-            // A server streams only after it has replayed all of its own log. It may restore earlier parts of that.
+        let kept = log.as_ref().zip(recorded).and_then(|(log, own)| kept_end(log, own));
+        match kept.map(|end| position.has_reached(end)) {
+            Some(true) => *trusted = Some(incarnation.clone()),
+            // A server streams only after it has replayed all of its own log.
             Some(false) if !is_streaming => return,
             _ => {
                 replication.trusted_logs.remove(host);
@@ -41,13 +40,16 @@ pub(crate) fn track_standby_log(group: &mut Group, host: &HostName, sample: &Tim
             }
         }
     }
-    match log {
-        Some(log) => replication.trusted_logs.insert(host.clone(), TrustedLog { incarnation, log }),
+    let end = log.as_ref().and_then(|log| log.end_in(&incarnation)).cloned();
+    match log.zip(end) {
+        Some((DurableLog { identity, .. }, end)) => {
+            replication.trusted_logs.insert(host.clone(), TrustedLog { incarnation, identity, end })
+        }
         None => replication.trusted_logs.remove(host),
     };
 }
 
-/// A later timeline may have left this one before `end`.
-fn has_reached(position: &ReplicationPosition, end: &ReplicationPosition) -> bool {
-    position.timeline() == end.timeline() && position.covers(end)
+/// Returns how far `log` reached in the trusted incarnation, unless it is another or an older copy.
+fn kept_end<'a>(log: &'a DurableLog, trusted: &TrustedLog) -> Option<&'a ReplicationPosition> {
+    log.end_in(&trusted.incarnation).filter(|end| log.identity == trusted.identity && end.has_reached(&trusted.end))
 }

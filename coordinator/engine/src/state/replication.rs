@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     data_loss::{GroupSamples, HostSamples},
-    database::{CommitEvidence, DurableLog},
+    database::CommitEvidence,
     group::{FencingMode, SynchronousSettings, SynchronousSite},
     ids::{HostName, MemberName, SiteName},
     replication::{CommitQuorum, ReplicaState, ReplicationPosition},
@@ -107,7 +107,8 @@ pub struct ReplicationState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TrustedLog {
     pub incarnation: String,
-    pub log: DurableLog,
+    pub identity: String,
+    pub end: ReplicationPosition,
 }
 
 impl ReplicationState {

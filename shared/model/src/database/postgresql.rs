@@ -114,7 +114,8 @@ impl Database for PostgreSql {
         let confirmed = confirmed_position(&primary);
         let confirming = primary.standbys.iter().filter(|sender| sender.is_confirming && !sender.name_is_shared);
         let confirming = confirming.map(|sender| sender.name.clone()).collect();
-        let PgServerState { forked_from, asynchronous_subscription, durable_log, .. } = primary;
+        let asynchronous_subscription = primary.unprotected_subscription();
+        let PgServerState { forked_from, durable_log, .. } = primary;
         Some(CommitEvidence {
             confirmed,
             has_shared_name,
@@ -153,6 +154,15 @@ impl Database for PostgreSql {
             primary.synchronous_standbys().1.into_iter().filter_map(highest).collect();
         if !confirmed.is_empty() {
             data["confirmed"] = json!(confirmed);
+        }
+
+        // The agent forgets the results of its checks when it or the server restarts.
+        let is_unchecked = primary.newest_subscription.is_some() && primary.checked_subscription.is_none();
+        if let Some(previous) =
+            previous.as_ref().filter(|_| is_unchecked && primary.asynchronous_subscription.is_none())
+        {
+            data["checked_subscription"] = json!(previous.checked_subscription);
+            data["asynchronous_subscription"] = json!(previous.asynchronous_subscription);
         }
 
         if let Some(earlier) = previous.and_then(|previous| previous.crash_history) {
@@ -466,6 +476,22 @@ mod tests {
         for is_counted in [false, true] {
             let mut fact = json!({ "host": "pg1", "system": "7", "timeline": 2, "standbys": ["pg2"] });
             assert_eq!(void_contradicted_proof(&mut fact, &host, &data, Moment(5), true, is_counted), is_counted);
+        }
+    }
+
+    #[test]
+    fn subscription_stays_checked_after_an_agent_restart() {
+        for (found, newest, expected) in [
+            (None, 7, None),
+            (None, 6, None),
+            (Some("feed"), 7, Some("feed")),
+            (None, 8, Some("with OID 8 (not checked)")),
+        ] {
+            let checked =
+                json!({ "newest_subscription": 7, "checked_subscription": 7, "asynchronous_subscription": found });
+            let mut next = primary("pg2", json!({ "newest_subscription": newest }));
+            PostgreSql.carry_over(&mut next, Some(&primary("pg2", checked)));
+            assert_eq!(CommitEvidence::of(&next).asynchronous_subscription.as_deref(), expected);
         }
     }
 

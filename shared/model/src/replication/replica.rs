@@ -49,6 +49,11 @@ impl ReplicationPosition {
         let is_covered = |(name, position)| self.streams.get::<String>(name).is_some_and(|own| own >= position);
         self.system_id == other.system_id && other.streams.iter().all(is_covered)
     }
+
+    /// Like [`Self::covers`], on the same timeline. A later one may have left it before `end`.
+    pub fn has_reached(&self, end: &Self) -> bool {
+        self.timeline() == end.timeline() && self.covers(end)
+    }
 }
 
 /// The synchronous replication setting of a primary. Standbys are named after their hosts.

@@ -31,14 +31,14 @@ const START_TIMES_QUERY: &str = "SELECT floor(extract(epoch FROM pg_postmaster_s
     (SELECT floor(extract(epoch FROM max(backend_start)) * 1000)::int8 FROM pg_stat_get_activity(NULL)
         WHERE backend_type = 'checkpointer')";
 
-/// The vital state assumes the worst of the newest subscription. A result that is older than it cannot clear it.
+/// The result says nothing about a subscription that is created later.
 pub(super) async fn read_subscriptions(on: CheckedServer<'_>, vitals: &PgServerState) -> Result<CheckResult, Fault> {
     let found = AsynchronousSubscriptions::read(on.server, on.session).await?;
-    let checked = vitals.asynchronous_subscription.clone();
+    let checked = vitals.newest_subscription;
 
     Ok(Arc::new(move |state| {
-        let unchecked = state.asynchronous_subscription.take().filter(|newest| Some(newest) != checked.as_ref());
-        state.asynchronous_subscription = found.enabled.clone().or(unchecked);
+        state.checked_subscription = checked;
+        state.asynchronous_subscription.clone_from(&found.enabled);
         state.subscriptions_need_update = found.need_update;
     }))
 }

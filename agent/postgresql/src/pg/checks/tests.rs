@@ -186,15 +186,21 @@ async fn unchecked_subscription_counts_as_asynchronous() {
 }
 
 #[tokio::test]
-async fn restored_wal_does_not_predate_the_start() {
+async fn restarted_standby_reports_its_earlier_end_unless_its_wal_is_older() {
     let server = RunningServer::start();
+    let ends = async || CommitEvidence::of(&server.sample().await).durable_log.expect("a durable log").ends;
+    let notes = server.directory.path.join("pg_wal/baton.received");
     fs::write(server.directory.path.join("standby.signal"), "").expect("written");
+    server.restart_with("");
+    let (first, snapshot) = (ends().await, fs::read(&notes).expect("notes"));
 
-    for (setting, expected) in [("", true), ("restore_command = 'cp -p pg_wal/%f %p'", false)] {
-        server.restart_with(setting);
-        let log = CommitEvidence::of(&server.sample().await).durable_log.expect("a durable log");
-        assert_eq!(log.predates_start, expected, "{setting}");
-    }
+    server.restart_with("restore_command = 'cp -p pg_wal/%f %p'");
+    let second = ends().await;
+    assert_eq!(second[1..], first);
+
+    fs::write(&notes, snapshot).expect("written");
+    server.restart_with("");
+    assert_eq!(ends().await[1..], first);
 }
 
 fn describe(effect: Option<Effect>) -> &'static str {

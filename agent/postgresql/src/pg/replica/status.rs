@@ -4,20 +4,20 @@ use async_trait::async_trait;
 use baton_agent_host::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 use baton_model::{
     action::replica::ReplicaStatusParams,
-    database::{DurableLog, PgServerRole, PgServerState, replayable_end},
+    database::{DurableLogEnd, PgServerRole, PgServerState, replayable_end},
     outcome::{DryRunObservation, Fault},
     replication::ReplicaState,
 };
 use serde_json::json;
 
 use super::{
-    fork_position, position, quorum, read_incarnation, replay_position, replay_timeline, shutdown_position,
+    durable_log, fork_position, position, quorum, read_incarnation, replay_position, shutdown_position,
     streaming_standbys,
 };
 use crate::{
     PostgreSql,
     pg::{
-        server::{find_and_inspect_postmaster, open_session, state::is_waiting_for_wal, torn_record::segment_name},
+        server::{find_and_inspect_postmaster, open_session, state::is_waiting_for_wal},
         state::{ServerReplication, collect_state},
     },
     postgres::PgSession,
@@ -47,9 +47,13 @@ fn is_private(status: &LocalPgServerStatus) -> bool {
     arguments.any(|argument| argument.ends_with("listen_addresses="))
 }
 
-async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
+async fn read_status(
+    params: &ReplicaStatusParams,
+    context: &ActionContext,
+    is_sample: bool,
+) -> Result<ActionSuccess, Fault> {
     let (server, status) = find_and_inspect_postmaster(&params.server, context).await?;
-    let (data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
+    let (mut data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
     // A failover changes this standby's settings by a reload, so it must not rely on the standby.
     if let Some(error) = data.config_error.as_ref().filter(|_| data.role == PgServerRole::Standby) {
         let message = format!("{} cannot reload its configuration: {error}. Correct the file", server.name);
@@ -63,17 +67,21 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         return Err(Fault::new(btn::PG_UNEXPECTED_STATE, message, ""));
     }
     let own_position = |lsn| position(&status, server.timeline(&status.control), lsn);
-    let durable_log = match &replication {
-        ServerReplication::Standby { standby, has_fsync: true, segment_size, .. } => {
-            let end = replay_position(&server, &status, Lsn(replayable_end(standby.received.0)).max(standby.replayed));
-            // The file is inspected after the position was read, so that WAL which arrives in between counts as fetched.
-            let last_byte = Lsn(standby.replayed.0.saturating_sub(1));
-            let segment = segment_name(replay_timeline(&server, &status, last_byte), last_byte, *segment_size);
-            let predates_start = server.wal_predates_start(&segment);
-            server.data_identity().map(|identity| DurableLog { identity, end, predates_start })
+    let incarnation = read_incarnation(&server, &status)?;
+    if let ServerReplication::Standby { standby, has_fsync: true, .. } = &replication
+        && let Some(incarnation) = incarnation.clone().filter(|_| is_sample)
+    {
+        let end = replay_position(&server, &status, Lsn(replayable_end(standby.received.0)).max(standby.replayed));
+        match durable_log::note_end(&server, DurableLogEnd { incarnation, end }).await {
+            Ok(log) => data.durable_log = Some(log),
+            Err(error) => {
+                // The message names a temporary file, and each new text would be written to the Raft log.
+                tracing::debug!(%error, server = server.name, "cannot note the end of the WAL");
+                let reason = "the agent cannot write to pg_wal".to_owned();
+                data.not_checked.insert("that its WAL survives a restart".to_owned(), reason);
+            }
         }
-        _ => None,
-    };
+    }
     let state = match replication {
         ServerReplication::Down => {
             ReplicaState { position: shutdown_position(&server, &status, context).await?, ..Default::default() }
@@ -104,20 +112,20 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         }
     };
     let would_not_start = data.start_error.is_some();
-    let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, would_not_start, ..state };
+    let state = ReplicaState { incarnation, would_not_start, ..state };
     let starts_without_recovery = state.incarnation.is_none() && state.position.is_some();
     let forked_from = state.is_primary.then(|| fork_position(&server, &status)).flatten();
-    let data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, durable_log, ..data };
+    let data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, ..data };
     Ok(ActionSuccess::unchanged(summary + &warnings, json!(data)))
 }
 
 #[async_trait]
 impl HostAction<PostgreSql> for ReplicaStatusParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        Ok(DryRunObservation::InPlace { note: read_status(self, context).await?.summary })
+        Ok(DryRunObservation::InPlace { note: read_status(self, context, false).await?.summary })
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        Ok(read_status(self, context).await?)
+        Ok(read_status(self, context, context.task().is_none()).await?)
     }
 }

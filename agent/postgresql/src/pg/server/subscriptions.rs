@@ -16,7 +16,7 @@ const SUBSCRIPTIONS_QUERY: &str = "SELECT datname::text, quote_ident(subname), s
     JOIN pg_database d ON d.oid = subdbid WHERE subsynccommit ~* '^(off|false|no|0)$' ORDER BY 1, 2";
 /// Each subscription has an origin that is named after its OID.
 const NEWEST_QUERY: &str =
-    "SELECT max(substr(roname, 4)::numeric)::text FROM pg_replication_origin WHERE roname ~ '^pg_[0-9]+$'";
+    "SELECT max(substr(roname, 4)::int8) FROM pg_replication_origin WHERE roname ~ '^pg_[0-9]{1,10}$'";
 /// The change must not wait for a standby, because its step may be the one that releases blocked commits.
 const SESSION_SETUP: &str =
     "SET synchronous_commit = local; SET lock_timeout = '1s'; SET default_transaction_read_only = off";
@@ -28,11 +28,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// By data directory.
 static LAST_FAILURES: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
 
-/// Names the newest subscription without reading `pg_subscription`. `DROP SUBSCRIPTION` locks that even while its commit
-/// waits for a lost standby, so the vital state cannot depend on it.
-pub async fn find_newest_subscription(session: &PgSession) -> Result<Option<String>, Fault> {
-    let oid: Option<String> = session.row(NEWEST_QUERY, &[]).await?.get(0);
-    Ok(oid.map(|oid| format!("with OID {oid} (not checked)")))
+/// Returns the newest subscription's OID without reading `pg_subscription`. `DROP SUBSCRIPTION` locks that even while
+/// its commit waits for a lost standby, so the vital state cannot depend on it.
+pub async fn find_newest_subscription(session: &PgSession) -> Result<Option<i64>, Fault> {
+    Ok(session.row(NEWEST_QUERY, &[]).await?.get(0))
 }
 
 /// The subscriptions that have `synchronous_commit = off`.

@@ -7,9 +7,16 @@ fn sample(fixture: &mut EngineFixture, incarnation: Option<&str>, replayed: Valu
     sample_replica(fixture, json!({ "incarnation": incarnation, "position": replayed }), log);
 }
 
+/// The log says that the first incarnation reached 150.
 fn sample_replica(fixture: &mut EngineFixture, replica: Value, log: Option<(&str, u64)>) {
-    let log = log.map(|(identity, end)| json!({ "identity": identity, "end": position(end), "predates_start": true }));
+    let own = replica["incarnation"].as_str().unwrap_or_default();
+    let log = log.map(|(identity, end)| durable_log(identity, &[(own, end), ("first", 150)]));
     sample_log(fixture, replica, json!(log));
+}
+
+fn durable_log(identity: &str, ends: &[(&str, u64)]) -> Value {
+    let ends = ends.iter().map(|(incarnation, end)| json!({ "incarnation": incarnation, "end": position(*end) }));
+    json!({ "identity": identity, "ends": ends.collect::<Vec<_>>() })
 }
 
 fn sample_log(fixture: &mut EngineFixture, replica: Value, log: Value) {
@@ -64,19 +71,19 @@ fn restarted_standby_that_may_have_lost_commits_cannot_earn_trust_later() {
 }
 
 #[test]
-fn restarted_standby_is_not_trusted_for_fetched_wal() {
-    for (case, replayed, later, expected) in [
-        ("has caught up unseen", 160, "second", "first"),
-        ("has caught up unseen, and restarts again", 160, "third", "first"),
-        ("restores a segment before its own last one", 100, "second", "second"),
+fn standby_that_has_caught_up_unseen_is_judged_by_the_log_that_it_started_from() {
+    for (case, earlier, expected) in [
+        ("restarted", vec![("first", 150)], "last"),
+        ("restarted twice", vec![("second", 155), ("first", 152)], "last"),
+        ("reverted", vec![("first", 140)], "first"),
+        ("reverted, and restarted again", vec![("second", 155), ("first", 140)], "first"),
+        ("lost its WAL volume", vec![], "first"),
     ] {
         let mut fixture = replicated("quorum", 0);
         sample(&mut fixture, Some("first"), position(150), Some(("a", 150)));
-        let fetched = json!({ "identity": "a", "end": position(replayed), "predates_start": false });
-        sample_log(&mut fixture, json!({ "incarnation": "second", "position": position(replayed) }), fetched);
-        assert_eq!(trusted_incarnation(&fixture), Some("first"), "{case}");
 
-        sample(&mut fixture, Some(later), position(160), Some(("a", 160)));
+        let replica = json!({ "incarnation": "last", "position": position(160), "is_streaming": true });
+        sample_log(&mut fixture, replica, durable_log("a", &[vec![("last", 160)], earlier].concat()));
         assert_eq!(trusted_incarnation(&fixture), Some(expected), "{case}");
     }
 }

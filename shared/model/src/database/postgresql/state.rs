@@ -58,10 +58,15 @@ pub struct PgServerState {
     pub synchronous_commit: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asynchronous_override: Option<AsynchronousOverride>,
-    /// An enabled subscription with `synchronous_commit = off`, which confirms rows before a standby has them. Or
-    /// a subscription whose setting the agent has never been able to read.
+    /// An enabled subscription with `synchronous_commit = off`, which confirms rows before a standby has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asynchronous_subscription: Option<String>,
+    /// The OID of the newest subscription. Set in a primary's sample.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_subscription: Option<i64>,
+    /// The value of `newest_subscription` when the subscriptions' settings were last read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checked_subscription: Option<i64>,
     /// Whether `replica.set_synchronous` would alter a subscription, and has not just failed to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub subscriptions_need_update: bool,
@@ -229,6 +234,12 @@ impl ReplicationSlot {
 impl PgServerState {
     pub fn parse(data: &Value) -> Option<Self> {
         Self::deserialize(data).ok()
+    }
+
+    /// Names a subscription that may confirm rows before a standby has them, which is the default for a new one.
+    pub fn unprotected_subscription(&self) -> Option<String> {
+        let unchecked = self.newest_subscription.filter(|newest| Some(*newest) > self.checked_subscription);
+        self.asynchronous_subscription.clone().or_else(|| Some(format!("with OID {} (not checked)", unchecked?)))
     }
 
     /// Parses `synchronous_standby_names` into the number of required standbys and the candidate names.

@@ -74,7 +74,7 @@ pub fn void_contradicted_proof(
     // server is promoted again later, it starts a new timeline, which invalidates the proof.
     let confirms =
         |standby: &String| server.always_waits_for(standby) && !(counts_senders && server.is_name_shared(standby));
-    let is_bypassed = counts_subscriptions && server.asynchronous_subscription.is_some();
+    let is_bypassed = counts_subscriptions && server.unprotected_subscription().is_some();
     let holds = server.timeline == proof.timeline && !is_bypassed && proof.standbys.iter().all(confirms);
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
