@@ -11,7 +11,6 @@ pub mod closing;
 pub mod codec;
 pub mod command;
 pub mod due;
-pub mod invariant;
 pub mod lease;
 pub mod level;
 pub mod progress;

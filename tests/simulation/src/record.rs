@@ -12,7 +12,6 @@ use baton_coordinator::state::replica::ApplyObserver;
 use baton_engine::{
     apply::LogPosition,
     command::{LogCommand, Proposal, ProposalResult},
-    invariant as engine,
     state::{ReplicatedState, TaskStatus},
 };
 use baton_model::{ids::TaskId, outcome::TaskOutcome};
@@ -177,7 +176,7 @@ impl ApplyObserver for CommitObserver {
         history.violations.extend(agreement::check(&mut history.chain, &self.name, after));
         history.state_by_node.insert(self.name.clone(), after.clone());
         if !history.without_engine {
-            let found = engine::check(before, after, proposal).into_iter();
+            let found = baton_engine_invariants::check(before, after, proposal).into_iter();
             let found =
                 found.map(|found| InvariantViolation::new(&format!("engine: {}", found.invariant), found.message));
             history.violations.extend(found);

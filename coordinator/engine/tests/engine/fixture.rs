@@ -8,7 +8,6 @@ use baton_engine::{
     codec,
     command::{DefinitionSource, GroupDefinition, LogCommand, Proposal, ProposalResult, TaskSelector},
     due::{LeaderPendingWork, pending_work},
-    invariant,
     level::FeatureLevel,
     state::{ReplicatedState, Run, RunPhase},
 };
@@ -145,7 +144,7 @@ impl EngineFixture {
         let before = self.state.clone();
         let result = apply(&mut self.state, position, &proposal);
         self.log.push((position, bytes));
-        let violations = invariant::check(&before, &self.state, &proposal);
+        let violations = baton_engine_invariants::check(&before, &self.state, &proposal);
         self.violations.extend(violations.iter().map(|violations| format!("{violations:?} after {proposal:?}")));
         if is_redundant(&before, &proposal.command) && result == ProposalResult::Done {
             self.violations.push(format!("a command classified as redundant changed the state: {proposal:?}"));

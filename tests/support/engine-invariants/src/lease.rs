@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use baton_model::ids::HostName;
 
-use crate::{
+use baton_engine::{
     lease::hosts_to_fence,
-    level::GatedClusterFeature,
+    level::FeatureLevel,
     state::{ReplicatedState, run::StepStatus},
 };
 
@@ -37,9 +37,7 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         if group.has_quorum_fencing() && runs.clone().any(|run| !run.replication.fenced_by.is_empty()) {
             continue;
         }
-        if !before.level.has(GatedClusterFeature::LeaseOverridePerHost)
-            && runs.into_iter().any(|run| run.overridden("lease").is_some())
-        {
+        if before.level < FeatureLevel(3) && runs.into_iter().any(|run| run.overridden("lease").is_some()) {
             continue;
         }
         // The log entry that moves the primary role also records the end of the last lease. So exactly one lease must

@@ -1,18 +1,18 @@
 //! Invariants of the replicated state, one per file. Tests and the simulator check them after every entry.
 
-use crate::{command::Proposal, state::ReplicatedState};
+use baton_engine::{command::Proposal, state::ReplicatedState};
 
-pub mod fence_index;
-pub mod bounded;
-pub mod gate;
-pub mod monotonic_counters;
-pub mod lease;
-pub mod level;
-pub mod skip_scope;
-pub mod one_primary;
-pub mod one_run;
-pub mod order;
-pub mod window;
+mod fence_index;
+mod bounded;
+mod gate;
+mod monotonic_counters;
+mod lease;
+mod level;
+mod skip_scope;
+mod one_primary;
+mod one_run;
+mod order;
+mod window;
 
 /// An invariant violation and its description.
 #[derive(Debug, Clone, PartialEq, Eq)]

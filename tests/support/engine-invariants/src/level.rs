@@ -1,6 +1,6 @@
 //! Invariant: the state uses no feature newer than the cluster's feature level, and the feature level never decreases.
 
-use crate::{
+use baton_engine::{
     level::{self, FeatureLevel},
     state::ReplicatedState,
 };

@@ -2,8 +2,8 @@
 
 use baton_model::group::{SAMPLED_HOSTS_MAX, STORED_SAMPLE_BYTES_MAX};
 
-use crate::{
-    level::GatedClusterFeature,
+use baton_engine::{
+    level::FeatureLevel,
     state::{
         DETACH_REASON_BYTES_MAX, ENDED_RUNS_MAX, EVIDENCE_RUNS_MAX, FACTS_MAX, GROUP_HISTORY_MAX, MemberUnavailability,
         REMOVED_MAX, REQUESTS_MAX, REVOKED_MAX, RUN_SUMMARIES_MAX, ReplicatedState, STEP_RESULT_BYTES_MAX,
@@ -19,7 +19,7 @@ pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
     for name in state.groups.keys() {
         // Finished repairs have their own limit.
         let ended = state.runs_of(name).filter(|run| run.phase.is_finished() && run.repair.is_none()).count();
-        let evidence = if state.level.has(GatedClusterFeature::EvidenceRuns) { EVIDENCE_RUNS_MAX } else { 0 };
+        let evidence = if state.level >= FeatureLevel(4) { EVIDENCE_RUNS_MAX } else { 0 };
         if ended > ENDED_RUNS_MAX + evidence {
             violations.push(format!("{name}: too many finished runs: {ended}"));
         }

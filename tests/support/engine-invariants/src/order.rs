@@ -3,7 +3,7 @@
 
 use baton_model::plan::PlanStage;
 
-use crate::state::{ReplicatedState, StepState, TaskStatus, run::ActionAfterTaskCancellation};
+use baton_engine::state::{ReplicatedState, StepState, TaskStatus, run::ActionAfterTaskCancellation};
 
 pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();

@@ -2,7 +2,7 @@
 
 use baton_model::ids::GroupName;
 
-use crate::state::ReplicatedState;
+use baton_engine::state::ReplicatedState;
 
 pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();

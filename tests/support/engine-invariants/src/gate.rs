@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use baton_model::group::DEPENDENCIES;
 
-use crate::{
+use baton_engine::{
     progress::{GateDecision, decide_gate},
     state::{ReplicatedState, Run, RunPhase},
 };

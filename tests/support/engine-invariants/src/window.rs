@@ -1,7 +1,7 @@
 //! Invariant: a step with a maintenance window starts only after a Raft log entry has allowed it to. That entry's
 //! timestamp must be inside the window, unless an operator overrode the check.
 
-use crate::state::{ReplicatedState, run::StepStatus};
+use baton_engine::state::{ReplicatedState, run::StepStatus};
 
 pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();

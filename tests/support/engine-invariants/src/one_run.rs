@@ -1,6 +1,6 @@
 //! Invariant: each group has at most one unfinished run.
 
-use crate::state::ReplicatedState;
+use baton_engine::state::ReplicatedState;
 
 pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();

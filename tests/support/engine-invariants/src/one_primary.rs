@@ -3,7 +3,7 @@
 
 use baton_model::ids::RunId;
 
-use crate::state::ReplicatedState;
+use baton_engine::state::ReplicatedState;
 
 pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();

@@ -2,9 +2,9 @@
 
 use baton_model::ids::{HostName, StepId};
 
-use crate::{
+use baton_engine::{
     command::{LogCommand, Proposal, TaskSelector},
-    level::{FeatureLevel, GatedClusterFeature},
+    level::FeatureLevel,
     progress,
     state::{ReplicatedState, Run, TaskStatus, run::ActionAfterTaskCancellation},
 };
@@ -13,7 +13,7 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState, proposal:
     let LogCommand::SkipTasks { run: id, target } = &proposal.command else { return Vec::new() };
     let (Some(earlier), Some(run)) = (before.runs.get(id), after.runs.get(id)) else { return Vec::new() };
     // Before feature level 2, skipping one host skipped all hosts of the step.
-    if !before.level.has(GatedClusterFeature::SkipOneHost) {
+    if before.level < FeatureLevel(2) {
         return Vec::new();
     }
     let skip_reason = format!("{}: {}", proposal.author.who, proposal.author.why);
@@ -46,9 +46,6 @@ fn is_selected(run: &Run, level: FeatureLevel, target: &TaskSelector, step: &Ste
             .iter()
             .any(|blocker| blocker.step == *step && (blocker.hosts.is_empty() || blocker.hosts.contains(host)))
     };
-    let is_in_scope = target.step.is_some()
-        || !level.has(GatedClusterFeature::StepwiseDecisions)
-        || target.host.is_some()
-        || is_blocker();
+    let is_in_scope = target.step.is_some() || level < FeatureLevel(4) || target.host.is_some() || is_blocker();
     target.covers(step, host) && is_in_scope
 }

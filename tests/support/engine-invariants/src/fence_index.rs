@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use baton_model::ids::{HostName, StepId};
 
-use crate::state::{ReplicatedState, Run, RunPhase, TaskState, TaskStatus};
+use baton_engine::state::{ReplicatedState, Run, RunPhase, TaskState, TaskStatus};
 
 pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();
