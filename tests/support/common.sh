@@ -23,12 +23,11 @@ limit_incremental_cache() {
 
 lab_programs='--bin baton --bin baton-agent --bin baton-coordinator --bin baton-lab --bin baton-pwsh --bin baton-sqlserver'
 
-# Builds the binaries that tests start. Without a test target, cargo would select other features and build most crates
-# twice.
+# Builds the tests, and the binaries that they start. For any smaller selection, cargo would build most crates a second
+# time.
 build_programs() {
     limit_incremental_cache
-    # shellcheck disable=SC2086
-    test_cargo build --locked --workspace $lab_programs --test wire "$@"
+    test_cargo build --locked --workspace --all-targets "$@"
 }
 
 install_nextest() {

@@ -12,7 +12,7 @@ export BATON_TEST_PROGRAMS="$PWD/target/simulation"
 # Builds the test executables, and optimized programs for them to start.
 programs() {
     # shellcheck disable=SC2086
-    tests/setup && build_programs --all-targets && cargo build --locked --profile simulation --workspace $lab_programs
+    tests/setup && build_programs && cargo build --locked --profile simulation --workspace $lab_programs
 }
 
 # Runs the tests that match a filter. Further arguments are passed to the test runner.
