@@ -162,35 +162,28 @@ impl CoordinatorClient {
 
     pub async fn apply<T: DeserializeOwned>(&mut self, request: ApplyRequest) -> Result<T, CliError> {
         check_apply(&request).map_err(|fault| CliError { exit: CliExitStatus::Usage, fault })?;
-        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.apply(request).await }
-        });
+        let reply = self
+            .call(CoordinatorRequestKind::Write, request, |mut stub, request| async move { stub.apply(request).await });
         parse_document(&reply.await?.document)
     }
 
     pub async fn plan(&mut self, request: PlanRequest) -> Result<PlanView, CliError> {
-        let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.plan(request).await }
-        });
+        let reply = self
+            .call(CoordinatorRequestKind::Read, request, |mut stub, request| async move { stub.plan(request).await });
         parse_document(&reply.await?.document)
     }
 
     pub async fn start(&mut self, request: StartRequest) -> Result<StartedRun, CliError> {
-        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.start(request).await }
-        });
+        let reply = self
+            .call(CoordinatorRequestKind::Write, request, |mut stub, request| async move { stub.start(request).await });
         let reply = reply.await?;
         let data_loss = if reply.bill.is_empty() { None } else { Some(parse_document(&reply.bill)?) };
         Ok(StartedRun { run: reply.run.parse().map_err(invalid_response)?, data_loss })
     }
 
     pub async fn plan_site(&mut self, request: SitePlanRequest) -> Result<SitePlanView, CliError> {
-        let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.plan_site(request).await }
+        let reply = self.call(CoordinatorRequestKind::Read, request, |mut stub, request| async move {
+            stub.plan_site(request).await
         });
         parse_document(&reply.await?.json)
     }
@@ -206,27 +199,22 @@ impl CoordinatorClient {
     }
 
     pub async fn send_site_start<T: DeserializeOwned>(&mut self, request: SiteStartRequest) -> Result<T, CliError> {
-        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.start_site(request).await }
+        let reply = self.call(CoordinatorRequestKind::Write, request, |mut stub, request| async move {
+            stub.start_site(request).await
         });
         parse_document(&reply.await?.json)
     }
 
     pub async fn act<T: DeserializeOwned>(&mut self, request: ActRequest) -> Result<T, CliError> {
-        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.act(request).await }
-        });
+        let reply = self
+            .call(CoordinatorRequestKind::Write, request, |mut stub, request| async move { stub.act(request).await });
         parse_document(&reply.await?.document)
     }
 
     pub async fn get<T: DeserializeOwned>(&mut self, kind: &str, name: &str) -> Result<T, CliError> {
         let request = GetRequest { kind: kind.to_owned(), name: name.to_owned(), allow_stale: false };
-        let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.get(request).await }
-        });
+        let reply = self
+            .call(CoordinatorRequestKind::Read, request, |mut stub, request| async move { stub.get(request).await });
         parse_document(&reply.await?.json)
     }
 
@@ -238,34 +226,30 @@ impl CoordinatorClient {
 
     pub async fn list<T: DeserializeOwned>(&mut self, kind: &str, group: &str) -> Result<T, CliError> {
         let request = ListRequest { kind: kind.to_owned(), group: group.to_owned() };
-        let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.list(request).await }
-        });
+        let reply = self
+            .call(CoordinatorRequestKind::Read, request, |mut stub, request| async move { stub.list(request).await });
         parse_document(&reply.await?.json)
     }
 
     pub async fn cluster<T: DeserializeOwned>(&mut self, request: ClusterRequest) -> Result<T, CliError> {
-        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.cluster(request).await }
+        let reply = self.call(CoordinatorRequestKind::Write, request, |mut stub, request| async move {
+            stub.cluster(request).await
         });
         parse_document(&reply.await?.json)
     }
 
     /// Downloads a task's file. An interrupted transfer restarts from the beginning.
     pub async fn read_task_file(&mut self, request: ReadTaskFileRequest) -> Result<Vec<u8>, CliError> {
-        self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { collect_chunks(stub.read_task_file(request).await?).await }
+        self.call(CoordinatorRequestKind::Read, request, |mut stub, request| async move {
+            collect_chunks(stub.read_task_file(request).await?).await
         })
         .await
     }
 
     /// Downloads a backup of the cluster state. An interrupted transfer restarts from the beginning.
     pub async fn backup(&mut self) -> Result<Vec<u8>, CliError> {
-        self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| async move {
-            collect_chunks(stub.backup(BackupRequest {}).await?).await
+        self.call(CoordinatorRequestKind::Read, BackupRequest {}, |mut stub, request| async move {
+            collect_chunks(stub.backup(request).await?).await
         })
         .await
     }
@@ -273,11 +257,8 @@ impl CoordinatorClient {
     /// Streams updates of a run. The stream ends if its coordinator stops; the caller must then reopen it.
     pub async fn watch(&mut self, run: &RunId) -> Result<Streaming<WatchReply>, CliError> {
         let request = WatchRequest { run: run.to_string() };
-        self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
-            let request = request.clone();
-            async move { stub.watch(request).await }
-        })
-        .await
+        self.call(CoordinatorRequestKind::Read, request, |mut stub, request| async move { stub.watch(request).await })
+            .await
     }
 
     /// Handles a broken stream: picks the next coordinator based on `status`, or returns a non-retryable error.
@@ -295,10 +276,11 @@ impl CoordinatorClient {
         self.preferred.as_ref().unwrap_or(&self.coordinators[self.next])
     }
 
-    async fn call<T, F>(
+    async fn call<R: Clone, T, F>(
         &mut self,
         effect: CoordinatorRequestKind,
-        send: impl Fn(OperatorGrpcClient) -> F,
+        request: R,
+        send: impl Fn(OperatorGrpcClient, R) -> F,
     ) -> Result<T, CliError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -312,7 +294,7 @@ impl CoordinatorClient {
             let address = self.current_address().clone();
             let stub = self.stub(&address);
             let sent = Instant::now();
-            let status = match timeout_at(deadline, send(stub)).await {
+            let status = match timeout_at(deadline, send(stub, request.clone())).await {
                 Ok(Ok(reply)) => {
                     self.preferred = Some(address);
                     return Ok(reply.into_inner());

@@ -119,6 +119,11 @@ impl RaftProposer {
         self.write(&proposal).await
     }
 
+    /// Commits a command with this coordinator as its author.
+    pub async fn propose_own(&self, reason: &str, command: LogCommand) -> Result<ProposalResult, ProposalError> {
+        self.propose(self.local_actor(), reason, None, command).await
+    }
+
     /// Asks every coordinator for the feature level that it supports, and raises the cluster's as far as they allow.
     pub async fn raise_level(&self) -> Result<MemberFeatureLevels, ProposalError> {
         let levels = self.reachability.snapshot().await.levels;

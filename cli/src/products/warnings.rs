@@ -89,7 +89,7 @@ pub fn edited_copy_notes(loaded: &LoadedConfigFiles) -> Vec<ConfigDiagnostic> {
     let texts: BTreeMap<String, &str> =
         loaded.originals.iter().map(|(path, text)| (normalize_path(path), text.as_str())).collect();
     let notes = labelled_groups(&loaded.originals).filter_map(|(path, root, product, at)| {
-        let listed = root.get("runbooks").map_or(&[][..], YamlNode::entries).iter();
+        let listed = root.entries_under("runbooks").iter();
         let runbooks = listed.filter_map(|entry| {
             Some((entry.key.as_str(), *texts.get(&resolve_runbook_path(path, entry.node.text()?))?))
         });

@@ -19,7 +19,7 @@ mod snapshot;
 pub use decide::{Decision, NextStep, RunRequest, decide};
 pub use health::{Failure, GroupHealth, ProposalOutcome, assess};
 pub use rejection::{Candidate, DecisionRecord, Obstacle, Rejection};
-pub use snapshot::{AgentState, GroupSnapshot, copy_group_state};
+pub use snapshot::{AgentState, GroupSnapshot, copy_group_state, copy_state_header};
 
 #[cfg(test)]
 mod fixtures;

@@ -65,17 +65,22 @@ pub struct AgentState {
     pub probes: Vec<ComponentProbeResult>,
 }
 
+/// Copies the state's position, level and time, without any group or run.
+pub fn copy_state_header(state: &ReplicatedState) -> ReplicatedState {
+    let ReplicatedState { index, generation, begun, last_recovery, level, latest, .. } = *state;
+    ReplicatedState { index, generation, begun, last_recovery, level, latest, ..Default::default() }
+}
+
 /// Copies a group, and the groups, runs and site move that its decisions and views read. The other finished runs
 /// can take megabytes.
 pub fn copy_group_state(state: &ReplicatedState, name: &GroupName) -> ReplicatedState {
-    let ReplicatedState { index, generation, begun, last_recovery, level, latest, .. } = *state;
-    let header = ReplicatedState { index, generation, begun, last_recovery, level, latest, ..Default::default() };
+    let header = copy_state_header(state);
     let Some(group) = state.groups.get(name) else { return header };
 
     let site_move = state.open_run(name).and_then(|run| state.site_move_of(run));
     let moved_first = site_move.and_then(|own| own.groups.get(name)).into_iter().flat_map(|own| &own.depends_on);
     let blocking = state.groups.iter().filter(|(_, other)| {
-        other.blocks_assignments(last_recovery) && !other.definition.hosts.is_disjoint(&group.definition.hosts)
+        other.blocks_assignments(state.last_recovery) && !other.definition.hosts.is_disjoint(&group.definition.hosts)
     });
     let names = group.definition.depends_on.iter().chain(moved_first).chain(blocking.map(|(name, _)| name));
     let names = BTreeSet::from_iter(names.chain([name]));

@@ -316,6 +316,18 @@ fn with_run<T>(
     result
 }
 
+/// Like [`with_run`], for a report that may arrive after its run was removed. Such a report changes nothing.
+fn with_run_if_known(
+    state: &mut ReplicatedState,
+    id: &RunId,
+    work: impl FnOnce(&mut ReplicatedState, &mut Run) -> Result<ProposalResult, Fault>,
+) -> Result<ProposalResult, Fault> {
+    if !state.runs.contains_key(id) {
+        return Ok(ProposalResult::Already);
+    }
+    with_run(state, id, work)
+}
+
 /// Appends an operator action that is not part of a run to the group's history.
 fn record_history(group: &mut Group, level: FeatureLevel, context: &LogApplyContext<'_>, message: String) {
     if !level.has(GatedClusterFeature::GroupHistory) {

@@ -326,7 +326,7 @@ fn collect_run_work(
 /// Returns the current stage's role transfer if it is waiting for leases to end.
 fn leases(state: &ReplicatedState, run: &Run, now: Moment) -> Vec<PendingLeaseExpiryWait> {
     let Some(group) = state.groups.get(&run.id.group) else { return Vec::new() };
-    let steps = run.plan.stages.get(run.stage).map_or(&[][..], |stage| &stage.steps).iter();
+    let steps = run.plan.stage_steps(run.stage).iter();
     steps
         .filter_map(|step| {
             let StepStatus::AwaitsLease { index, since, ended } = &run.steps.get(&step.id)?.verdict else {
@@ -349,7 +349,7 @@ fn leases(state: &ReplicatedState, run: &Run, now: Moment) -> Vec<PendingLeaseEx
 
 /// Returns the current stage's pending connection checks.
 fn probes(run: &Run) -> impl Iterator<Item = PendingConnectionCheck> + '_ {
-    let steps = run.plan.stages.get(run.stage).map_or(&[][..], |stage| &stage.steps).iter();
+    let steps = run.plan.stage_steps(run.stage).iter();
     steps.filter_map(|step| {
         let StepOperation::ProveUnreachable { endpoints, .. } = &step.work else { return None };
         let StepStatus::Probing { index } = run.steps.get(&step.id)?.verdict else { return None };

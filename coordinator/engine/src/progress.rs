@@ -167,8 +167,7 @@ fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAut
 ///
 /// `false` does not prove that the step is finished. It means only that the caller must call [`advance`].
 pub(crate) fn has_outstanding_tasks(run: &Run, step: &StepId, position: usize) -> bool {
-    let stage = run.plan.stages.get(run.stage);
-    let planned = stage.and_then(|stage| stage.steps.iter().find(|planned| planned.id == *step));
+    let planned = run.plan.stage_steps(run.stage).iter().find(|planned| planned.id == *step);
     let (Some(planned), Some(state)) = (planned, run.steps.get(step)) else { return false };
     // Return `false`, so that the caller calls `advance`, if the stage has not started or the step has a `parallel`
     // limit. With such a limit, each finished task lets another one start.
@@ -215,7 +214,7 @@ pub fn blockers(run: &Run, level: FeatureLevel) -> Vec<RunBlocker> {
     if let Some(undo) = &run.undo {
         return undo.last().and_then(|step| bad(step, &|task| task.status.is_unsuccessful())).into_iter().collect();
     }
-    let steps = run.plan.stages.get(run.stage).map_or(&[][..], |stage| &stage.steps).iter();
+    let steps = run.plan.stage_steps(run.stage).iter();
     let blocker = |step: &PlanStep| match run.steps.get(&step.id).and_then(|state| failure(step, state)) {
         Some(_) => Some(RunBlocker { step: step.id.clone(), hosts: BTreeSet::new() }),
         None => bad(&step.id, &|task| blocks_run(step, task, level)),

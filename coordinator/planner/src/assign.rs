@@ -212,8 +212,7 @@ pub fn unstoppable_components(group: &Group) -> Vec<GroupConfigIssue> {
 }
 
 fn stop_issue(component: &ComponentName, message: String, remedy: &str) -> GroupConfigIssue {
-    let key_path = vec!["components".to_owned(), component.to_string()];
-    GroupConfigIssue { code: btn::UNSTOPPABLE_COMPONENT, key_path, message, remedy: remedy.to_owned() }
+    GroupConfigIssue::new(btn::UNSTOPPABLE_COMPONENT, &["components", component.as_str()], message, remedy)
 }
 
 /// Returns whether the probe can prove that the component is stopped. This requires a command probe that has a

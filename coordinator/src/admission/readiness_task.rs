@@ -356,7 +356,7 @@ impl RunbookReadinessChecker {
         }
         let command = LogCommand::RecordReadiness { group: name.clone(), found: changes };
         // If this proposal fails, the next readiness check proposes the result again.
-        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+        if let Err(error) = self.proposer.propose_own("", command).await {
             tracing::debug!(%error, "failed to record runbook readiness");
         }
     }

@@ -77,10 +77,7 @@ pub enum AgentSessionEvent {
         message: Acknowledged,
     },
     /// The agent's report on the primary lease of one of its groups has changed.
-    LeaseReportChanged {
-        host: HostName,
-        session: SessionId,
-    },
+    LeaseReportChanged,
 }
 
 /// The progress of a task, which is not stored in the Raft log.
@@ -477,7 +474,7 @@ impl AgentSessionRegistry {
             tracing::error!(%host, "{}", duplicate_agent_error(host));
         }
         if changed {
-            let _ = self.events.send(AgentSessionEvent::LeaseReportChanged { host: host.clone(), session: id });
+            let _ = self.events.send(AgentSessionEvent::LeaseReportChanged);
             self.notify_changed();
         }
     }

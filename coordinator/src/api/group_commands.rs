@@ -29,7 +29,7 @@ impl OperatorApi {
     /// Refuses to declare a standby lost while its agents are connected. The operator has probably mistyped the name,
     /// and the next failover would have no target.
     pub(super) fn check_declare_lost(&self, group: &GroupName, member: &MemberName) -> Result<(), Status> {
-        let stored = self.log.with(|replica| replica.state.groups.get(group).cloned());
+        let stored = self.stored_group(group);
         let hosts = stored.and_then(|stored| {
             // This check applies only to a standby in a group with no unfinished run. The engine reports the errors for
             // all other cases.
@@ -58,7 +58,7 @@ impl OperatorApi {
     /// Refuses to confirm a member as primary while another member is serving, because that would stop the real
     /// primary. An unreachable host counts as serving until its last lease has certainly expired.
     pub(super) fn check_confirm_primary(&self, group: &GroupName, member: &MemberName) -> Result<(), Status> {
-        let stored = self.log.with(|replica| replica.state.groups.get(group).cloned());
+        let stored = self.stored_group(group);
         // This check applies only if the group's primary has not been confirmed since disaster recovery. The engine
         // reports the errors for all other cases.
         let Some(stored) = stored.filter(|stored| stored.unsettled.is_some()) else { return Ok(()) };
@@ -150,13 +150,13 @@ impl OperatorApi {
     /// Returns a warning for each `--override` that has no effect on the plan. These are not errors, because a script
     /// may pass the same overrides for every group.
     pub(super) fn ineffective_overrides(&self, plan: &ExecutionPlan) -> Vec<String> {
-        let group = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned());
+        let group = self.stored_group(&plan.group);
         group.map(|group| find_ineffective_overrides(&group, plan)).unwrap_or_default()
     }
 
     /// Warnings for the group's hosts whose operating system is older than their agent supports.
     pub(super) fn outdated_host_warnings(&self, plan: &ExecutionPlan) -> Vec<String> {
-        let group = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned());
+        let group = self.stored_group(&plan.group);
         group.map_or_else(Vec::new, |group| {
             health::outdated_system_warnings(&plan.group, &group.definition.hosts, &self.sessions)
         })

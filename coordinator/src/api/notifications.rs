@@ -91,7 +91,7 @@ impl OperatorApi {
 
         let passed = results.iter().all(|result| result.fault.is_none());
         let command = LogCommand::RecordChannelTest { channel: name.clone(), passed };
-        self.proposer.propose(self.proposer.local_actor(), "", None, command).await.map_err(status_of)?;
+        self.proposer.propose_own("", command).await.map_err(status_of)?;
         document(&results)
     }
 

@@ -108,6 +108,11 @@ impl OperatorApi {
         }
     }
 
+    /// Copies the group's state, if the group exists.
+    pub(crate) fn stored_group(&self, name: &GroupName) -> Option<state::Group> {
+        self.log.with(|replica| replica.state.groups.get(name).cloned())
+    }
+
     /// Copies the group's state and calls `read` on the copy. The state lock is not held during the call, because
     /// `read` may parse files and build plans.
     pub(super) fn with_group<T>(

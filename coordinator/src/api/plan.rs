@@ -174,7 +174,7 @@ impl OperatorApi {
     /// Says why a failover of a group with a `replication` section has to accept data loss.
     fn missing_proof_warning(&self, plan: &ExecutionPlan) -> Option<String> {
         let target = plan.new.as_ref().filter(|_| plan.kind == RunbookKind::Forced && plan.loses_data)?;
-        let group = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned())?;
+        let group = self.stored_group(&plan.group)?;
         let group = Some(group).filter(|group| group.definition.replication.is_some())?;
         Some(format!("{target}: {}", self.admission().observe(&plan.group).missing_proof(&group, plan)?))
     }

@@ -31,7 +31,7 @@ impl OperatorApi {
         }
         blocking::run_queued(|| {
             let line = |name: &GroupName| {
-                let group = self.log.with(|replica| replica.state.groups.get(name).cloned())?;
+                let group = self.stored_group(name)?;
                 let definition = definitions::group_of(&group).ok();
                 let objective = definition.as_ref().and_then(|definition| definition.objective.as_ref());
                 Some(views::quarter::group_report(name, &group, objective, quarter, now))

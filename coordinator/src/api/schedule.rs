@@ -184,7 +184,7 @@ impl OperatorApi {
         }
         let alerts = self.with_status(&VisibleGroups::default(), |status| status.matters).await;
         let failback_error = || {
-            let stored = self.log.with(|replica| replica.state.groups.get(group).cloned())?;
+            let stored = self.stored_group(group)?;
             blocking::run_now(|| failback_blocker(group, &stored, &drill_failback(drills), self.proposer.now()))
         };
         let blocked = |reason: String| {

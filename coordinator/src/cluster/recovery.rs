@@ -203,7 +203,7 @@ impl ClusterRecovery {
         for (group, evidence) in disputes {
             tracing::error!(%group, "the recorded state is outdated: {evidence}");
             let command = LogCommand::DisputeGroup { group: group.clone(), evidence };
-            if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            if let Err(error) = self.proposer.propose_own("", command).await {
                 tracing::warn!(%group, %error, "cannot mark the group as disputed; the next check tries again");
             }
         }

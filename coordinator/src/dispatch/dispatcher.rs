@@ -14,7 +14,7 @@ use std::{
 use baton_decision::failover::suspect_after;
 use baton_engine::{
     command::LogCommand,
-    due::{self, LeaderPendingWork, PendingFenceRequest, PendingLeaseExpiryWait, PendingTaskOrder},
+    due::{self, PendingFenceRequest, PendingLeaseExpiryWait, PendingTaskOrder},
 };
 use baton_log::RaftLog;
 use baton_model::{
@@ -56,7 +56,7 @@ mod proposals;
 mod unreachable;
 
 use closing::ClosingHolds;
-use proposals::{CompletedDispatcherProposal, ProposalCompletionNotifier, propose};
+use proposals::{CompletedDispatcherProposal, propose};
 
 /// Maximum interval between dispatch passes. It covers changes that trigger no event.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -105,6 +105,7 @@ pub struct DispatcherDeps {
 }
 
 /// The dispatcher's state for one leader term.
+#[derive(Default)]
 struct DispatcherTermState {
     term: LeaderTerm,
     announced: HashMap<HostName, LeaderTermAnnouncement>,
@@ -237,7 +238,7 @@ impl AgentTaskDispatcher {
             }
             // Nothing to do here. If a role transfer is waiting for this host's lease report, the next dispatch pass
             // reads the report.
-            AgentSessionEvent::LeaseReportChanged { .. } => {}
+            AgentSessionEvent::LeaseReportChanged => {}
             AgentSessionEvent::Closed { host, session } => {
                 term_state.sent_orders.close(&host, session);
                 if term_state.announced.get(&host).is_some_and(|announced| announced.session == session) {
@@ -269,8 +270,8 @@ impl AgentTaskDispatcher {
                 {
                     let PendingFenceRequest { run, host, index } = fence;
                     tracing::info!(%host, %run, index, "fence acknowledged");
-                    let follow_up = (vec![CompletedDispatcherProposal::Fence(message.request)], self.done_tx.clone());
-                    self.propose_detached(LogCommand::AcknowledgeFence { run, host, index }, Some(follow_up));
+                    let completion = CompletedDispatcherProposal::Fence(message.request);
+                    self.propose_detached(LogCommand::AcknowledgeFence { run, host, index }, vec![completion]);
                 }
             }
         }
@@ -283,21 +284,7 @@ impl AgentTaskDispatcher {
         let leader_term = LeaderTerm { generation, term };
         if self.term_state.as_ref().is_none_or(|current| current.term != leader_term) {
             tracing::info!(reign = %leader_term, "this coordinator is now the leader");
-            self.term_state = Some(DispatcherTermState {
-                term: leader_term,
-                announced: HashMap::new(),
-                sent_orders: SentTaskOrders::default(),
-                unannounced: true,
-                fences: FenceRequestTracker::default(),
-                cancelled: HashSet::new(),
-                skipped: HashMap::new(),
-                proposed: HashSet::new(),
-                resolving_gates: HashSet::new(),
-                disconnected_since: HashMap::new(),
-                assigner: RoleAssignmentSender::default(),
-                fencing: FencingTracker::default(),
-                closing: ClosingHolds::default(),
-            });
+            self.term_state = Some(DispatcherTermState { term: leader_term, unannounced: true, ..Default::default() });
         }
         self.announce_term();
         let Some(state) = &self.term_state else { return POLL_INTERVAL };
@@ -309,7 +296,9 @@ impl AgentTaskDispatcher {
         self.send_assignments(leader_term);
         let wake = duties.wake;
         let raises = std::mem::take(&mut duties.fences);
-        self.expire_tasks(&duties);
+        for task in &duties.expired {
+            self.propose_for_task(task, LogCommand::ExpireTask { task: task.clone() });
+        }
         self.resolve_gates(std::mem::take(&mut duties.gates));
         for opening in std::mem::take(&mut duties.openings) {
             self.peer_checks.open_window(opening);
@@ -346,10 +335,7 @@ impl AgentTaskDispatcher {
         let index = state.assigner.refresh(&self.log);
         let fence = FencingToken { generation: leader_term.generation, term: leader_term.term, index };
         let DispatcherTermState { assigner, announced, .. } = state;
-        let known = |host: &HostName| {
-            announced.get(host).filter(|announced| announced.acknowledged).map(|announced| announced.session)
-        };
-        assigner.send(fence, known, &self.sessions, &self.lease_renewal);
+        assigner.send(fence, |host| acknowledged(announced, host), &self.sessions, &self.lease_renewal);
     }
 
     /// Checks the hosts that hold leases, and proposes the resulting Raft commands. Some commands record that a lease
@@ -367,7 +353,7 @@ impl AgentTaskDispatcher {
         let commands = state.fencing.evaluate(&context, leases, settled);
         let (records, others): (Vec<LogCommand>, Vec<LogCommand>) = commands.into_iter().partition(is_holder_record);
         for command in others {
-            self.propose_detached(command, None);
+            self.propose_detached(command, Vec::new());
         }
         if records.is_empty() {
             return;
@@ -458,24 +444,11 @@ impl AgentTaskDispatcher {
         }
     }
 
-    fn expire_tasks(&mut self, duties: &LeaderPendingWork) {
-        for task in &duties.expired {
-            let Some(state) = &mut self.term_state else { return };
-            if state.proposed.insert(task.clone()) {
-                let command = LogCommand::ExpireTask { task: task.clone() };
-                self.propose_detached(
-                    command,
-                    Some((vec![CompletedDispatcherProposal::Task(task.clone())], self.done_tx.clone())),
-                );
-            }
-        }
-    }
-
     fn resolve_gates(&mut self, runs: Vec<RunId>) {
         for run in runs {
             if self.term_state.as_mut().is_some_and(|state| state.resolving_gates.insert(run.clone())) {
-                let follow_up = (vec![CompletedDispatcherProposal::Gate(run.clone())], self.done_tx.clone());
-                self.propose_detached(LogCommand::ResolveGate { run }, Some(follow_up));
+                let completion = CompletedDispatcherProposal::Gate(run.clone());
+                self.propose_detached(LogCommand::ResolveGate { run }, vec![completion]);
             }
         }
     }
@@ -551,13 +524,21 @@ impl AgentTaskDispatcher {
         for tasks in tasks.chunks(MAX_TASKS_PER_RECORD) {
             let command = LogCommand::RecordDispatch { tasks: tasks.to_vec() };
             let settled = tasks.iter().cloned().map(CompletedDispatcherProposal::Task).collect();
-            self.propose_detached(command, Some((settled, self.done_tx.clone())));
+            self.propose_detached(command, settled);
+        }
+    }
+
+    /// Proposes a command about a task, unless another one is in flight.
+    fn propose_for_task(&mut self, task: &TaskId, command: LogCommand) {
+        if self.term_state.as_mut().is_some_and(|state| state.proposed.insert(task.clone())) {
+            self.propose_detached(command, vec![CompletedDispatcherProposal::Task(task.clone())]);
         }
     }
 
     /// Proposes a Raft command in the background, so that a slow commit does not block dispatching. A failure is
     /// harmless, because the next dispatch pass finds the same pending work.
-    fn propose_detached(&self, command: LogCommand, follow_up: Option<ProposalCompletionNotifier>) {
+    fn propose_detached(&self, command: LogCommand, completions: Vec<CompletedDispatcherProposal>) {
+        let follow_up = (!completions.is_empty()).then(|| (completions, self.done_tx.clone()));
         spawn_child(propose(self.proposer.clone(), self.proposals.clone(), command, follow_up));
     }
 }

@@ -107,7 +107,7 @@ impl PeerCoordinatorChecks {
 
     /// Proposes a command to the Raft log. A failure is harmless, because the next dispatch pass retries the work.
     async fn propose(&self, command: LogCommand) {
-        match self.proposer.propose(self.proposer.local_actor(), "", None, command.clone()).await {
+        match self.proposer.propose_own("", command.clone()).await {
             Ok(_) => {}
             Err(ProposalError::Log(error)) => tracing::debug!(%error, ?command, "failed to propose the command"),
             Err(error) => tracing::warn!(%error, ?command, "the proposed command was rejected"),

@@ -157,7 +157,7 @@ impl CoordinatorMetrics {
     /// Returns the replication lag of the group's standbys, according to the latest replication status that their hosts
     /// reported.
     fn lags(&self, name: &GroupName, now: Moment) -> Vec<DatabaseLag> {
-        let group = self.operators.log.with(|replica| replica.state.groups.get(name).cloned());
+        let group = self.operators.stored_group(name);
         let read = group.and_then(|group| Some((definitions::group_of(&group).ok()?, group.primary)));
         let Some((definition, primary)) = read else { return Vec::new() };
         databases::lags(&definition, &primary, &self.operators.sampler.samples(name), now)

@@ -137,7 +137,7 @@ impl RoleAssignmentSender {
             (changed, removed, replica.state.index, replica.state.last_recovery)
         });
         for (name, released) in removed {
-            self.replace(&name, Some(released));
+            self.replace(&name, released);
         }
         for (name, group, yielding, forced, defined, replaced) in changed {
             let (mut withheld_hosts, mut unparsable) = (BTreeSet::new(), BTreeSet::new());
@@ -184,7 +184,7 @@ impl RoleAssignmentSender {
             let (revision, epoch) = (group.revision, group.epoch);
             self.replace(
                 &name,
-                Some(CachedRoleAssignments {
+                CachedRoleAssignments {
                     revision,
                     definition_index: defined,
                     supervision: supervision_inputs(&group),
@@ -195,16 +195,16 @@ impl RoleAssignmentSender {
                     withheld_hosts,
                     unparsable_group_hosts: unparsable,
                     removed: false,
-                }),
+                },
             );
         }
         index
     }
 
-    fn replace(&mut self, name: &GroupName, cached: Option<CachedRoleAssignments>) {
+    fn replace(&mut self, name: &GroupName, cached: CachedRoleAssignments) {
         let before = self.cache.remove(name);
         let old: BTreeSet<HostName> = before.iter().flat_map(|cached| cached.hosts.keys().cloned()).collect();
-        let new: BTreeSet<HostName> = cached.iter().flat_map(|cached| cached.hosts.keys().cloned()).collect();
+        let new: BTreeSet<HostName> = cached.hosts.keys().cloned().collect();
         for host in old.difference(&new) {
             if let Some(groups) = self.groups.get_mut(host) {
                 groups.retain(|group| group != name);
@@ -217,9 +217,7 @@ impl RoleAssignmentSender {
             }
         }
         self.changed.extend(old.union(&new).cloned());
-        if let Some(cached) = cached {
-            self.cache.insert(name.clone(), cached);
-        }
+        self.cache.insert(name.clone(), cached);
     }
 
     /// Marks a host for a full resend after its new session has acknowledged the leader term.
@@ -424,23 +422,21 @@ mod tests {
         let none = || cached(BTreeMap::new());
         assigner.replace(
             &unparsable,
-            Some(CachedRoleAssignments { unparsable_group_hosts: BTreeSet::from([host.clone()]), ..none() }),
+            CachedRoleAssignments { unparsable_group_hosts: BTreeSet::from([host.clone()]), ..none() },
         );
         assert_eq!(assigner.assignments_for(&host), None, "there is nothing to send");
-        assigner.replace(&known, Some(cached(BTreeMap::from([(host.clone(), yields.clone())]))));
+        assigner.replace(&known, cached(BTreeMap::from([(host.clone(), yields.clone())])));
         let amended = HostRoleAssignments { assignments: vec![yields.clone()], is_complete: false };
         assert_eq!(assigner.assignments_for(&host), Some((amended, 7)));
         // Simulate a corrected group file that no longer lists the host.
-        assigner.replace(&unparsable, Some(none()));
+        assigner.replace(&unparsable, none());
         assert_eq!(
             assigner.assignments_for(&host),
             Some((HostRoleAssignments { assignments: vec![yields], is_complete: true }, 7))
         );
         // If a group's primary is not confirmed, the host gets no assignments at all.
-        assigner.replace(
-            &unparsable,
-            Some(CachedRoleAssignments { withheld_hosts: BTreeSet::from([host.clone()]), ..none() }),
-        );
+        assigner
+            .replace(&unparsable, CachedRoleAssignments { withheld_hosts: BTreeSet::from([host.clone()]), ..none() });
         assert_eq!(assigner.assignments_for(&host), None);
     }
 

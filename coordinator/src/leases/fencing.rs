@@ -27,9 +27,7 @@ mod suspension;
 mod unreachable_host;
 
 use pre_transfer_check::RoleTransferClearance;
-pub use unreachable_host::{
-    NO_STANDBY_FENCE, UnreachableHostRisk, format_stop_failure, has_task_stopped, recorded_fencing_risk,
-};
+pub use unreachable_host::{NO_STANDBY_FENCE, format_stop_failure, has_task_stopped, recorded_fencing_risk};
 
 /// Retry delay for a proposal that has not been committed.
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_secs(2);

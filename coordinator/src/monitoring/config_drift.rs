@@ -58,10 +58,7 @@ pub struct ConfigDriftChecker {
 }
 
 /// The state of all configuration drift queries. It is discarded when the leader term ends.
-#[derive(Default)]
-struct ConfigDriftPolls {
-    polls: BTreeMap<ConfigDriftQueryKey, ConfigDriftPollState>,
-}
+type ConfigDriftPolls = BTreeMap<ConfigDriftQueryKey, ConfigDriftPollState>;
 
 #[derive(Default)]
 struct ConfigDriftPollState {
@@ -105,7 +102,7 @@ impl LeaderTask for ConfigDriftChecker {
     }
 
     fn reset(&mut self, _: Option<u64>) {
-        *self.lock() = ConfigDriftPolls::default();
+        self.lock().clear();
         self.queries.clear();
     }
 }
@@ -125,15 +122,15 @@ impl ConfigDriftChecker {
     fn take_due_queries(&self) -> Vec<(ConfigDriftQueryKey, HostStatusQuery)> {
         let groups = self.queries.get(None);
         let now = Instant::now();
-        let mut term_state = self.lock();
+        let mut polls = self.lock();
         let all = groups.iter().flat_map(|(group, queries)| queries.iter().map(move |query| (group, query)));
         let all: Vec<(ConfigDriftQueryKey, &HostStatusQuery)> =
             all.map(|(group, query)| ((group.clone(), query.sample.clone(), query.host.clone()), query)).collect();
         let configured: BTreeSet<&ConfigDriftQueryKey> = all.iter().map(|(key, _)| key).collect();
-        term_state.polls.retain(|key, _| configured.contains(key));
+        polls.retain(|key, _| configured.contains(key));
         let mut due = Vec::new();
         for (key, query) in &all {
-            let poll = term_state.polls.entry(key.clone()).or_default();
+            let poll = polls.entry(key.clone()).or_default();
             if poll.busy || poll.next.is_some_and(|next| now < next) {
                 continue;
             }
@@ -151,9 +148,9 @@ impl ConfigDriftChecker {
             (Ok(_), Err(_)) => return,
         };
         let (found, now) = (parse_response(response), self.proposer.now());
-        let mut term_state = self.lock();
+        let mut polls = self.lock();
         // The query may have been removed in the meantime.
-        let Some(poll) = term_state.polls.get_mut(&key) else { return };
+        let Some(poll) = polls.get_mut(&key) else { return };
         poll.busy = false;
         let Some(found) = found.map(|found| found.map(Arc::new)) else {
             poll.next = Some(Instant::now() + RETRY_DELAY.min(query.every.to_std()));
@@ -169,9 +166,9 @@ impl ConfigDriftChecker {
         let mut views = Vec::new();
         for (name, comparison) in &group.alike {
             let responses: BTreeMap<HostName, ReportedHostSettings> = {
-                let term_state = self.lock();
+                let polls = self.lock();
                 let response = |host: &HostName| {
-                    let poll = term_state.polls.get(&(group.name.clone(), name.clone(), host.clone()))?;
+                    let poll = polls.get(&(group.name.clone(), name.clone(), host.clone()))?;
                     Some((host.clone(), poll.settings.clone()?))
                 };
                 group.hosts_with_role(&comparison.on).into_iter().filter_map(response).collect()

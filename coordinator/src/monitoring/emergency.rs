@@ -168,7 +168,7 @@ impl EmergencyRecorder {
     }
 
     async fn propose(&self, reason: &str, command: LogCommand) {
-        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), reason, None, command).await {
+        if let Err(error) = self.proposer.propose_own(reason, command).await {
             tracing::debug!(%error, "failed to record emergency control or a lost primary; will retry");
         }
     }

@@ -90,7 +90,7 @@ impl LeaderTask for OutageTimer {
         self.update();
         for command in self.unrecorded_outages(&self.groups) {
             // If this proposal fails, the next tick retries it.
-            if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            if let Err(error) = self.proposer.propose_own("", command).await {
                 tracing::debug!(%error, "failed to record the downtime");
             }
         }

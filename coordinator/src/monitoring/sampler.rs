@@ -337,7 +337,7 @@ impl HostStatusSampler {
     /// Commits a host's status sample to the Raft log. A failed commit is retried with the host's next response.
     async fn commit(&self, (group, sample, host): HostSampleKey, sampled: TimestampedHostSample) {
         let command = LogCommand::RecordSample { group, sample, host, sampled };
-        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+        if let Err(error) = self.proposer.propose_own("", command).await {
             tracing::debug!(%error, "failed to record the sample");
         }
     }
@@ -402,9 +402,9 @@ impl HostStatusSampler {
 
     /// Returns the role that each host of the group has recently reported, or `None` if no status sample reports roles.
     fn host_reports(&self, name: &GroupName) -> Option<Vec<(HostName, HostRoleHistory)>> {
-        let queries = self.query_cache.get(Some(name));
+        let queries = self.group_queries(name);
         let term_state = self.lock();
-        let reports = queries.iter().flat_map(|(_, queries)| queries.iter()).filter_map(|query| {
+        let reports = queries.iter().filter_map(|query| {
             let poll = term_state.get(name, query)?;
             query.identifies_primary().then(|| (query.host.clone(), poll.role))
         });
@@ -464,9 +464,9 @@ impl HostStatusSampler {
     /// Returns warnings about status samples that are stale or lack the expected data.
     pub fn warnings(&self, group: &GroupName, now: Moment) -> Vec<String> {
         let samples = self.samples(group);
-        let queries = self.query_cache.get(Some(group));
+        let queries = self.group_queries(group);
         let term_state = self.lock();
-        let stale = queries.iter().flat_map(|(_, queries)| queries.iter()).filter_map(|query| {
+        let stale = queries.iter().filter_map(|query| {
             let HostStatusQuery { sample, host, every, .. } = query;
             let poll = term_state.get(group, query);
             let role_error = poll.and_then(|poll| poll.role_error.as_ref());

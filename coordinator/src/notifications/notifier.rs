@@ -218,7 +218,7 @@ impl AlertNotifier {
             return;
         }
         let command = LogCommand::NoteMatters { begun: started, ended, forgotten };
-        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+        if let Err(error) = self.proposer.propose_own("", command).await {
             tracing::debug!(%error, "failed to record alert changes; the next scan will retry");
         }
     }
@@ -310,7 +310,7 @@ impl AlertNotifier {
         delivered: Vec<DeliveredNotification>,
     ) -> Vec<DeliveredNotification> {
         let command = LogCommand::RecordTold { channel: name.clone(), taken: delivered.clone() };
-        match self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+        match self.proposer.propose_own("", command).await {
             Ok(_) => Vec::new(),
             Err(error) => {
                 tracing::debug!(%error, channel = %name, "notification was delivered, but the delivery is not recorded yet");

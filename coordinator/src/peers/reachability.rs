@@ -214,8 +214,7 @@ impl ReachabilityPoller {
         let started = Instant::now();
         loop {
             survey.applied.insert(self.local_name.clone(), self.log.with(|replica| replica.state.index));
-            let (hosts, health) = (silence::reachable_hosts(&self.log, &self.sessions), self.sessions.observations());
-            survey.record(&self.local_name, hosts, (*health).clone(), self.sessions.is_warmed_up());
+            self.record_own_sessions(&mut survey);
             let has_majority = survey.connected_hosts.len() > survey.coordinators / 2;
             let limit = if has_majority { timeout } else { timeout.max(PEER_TIMEOUT) };
             if is_conclusive(&survey) || started.elapsed() >= limit {
@@ -276,57 +275,9 @@ impl ReachabilityPoller {
                 diverged.insert(peer.name.clone());
             }
         }
-        let parsed = replies.into_iter().map(|(peer, reply)| {
-            let (hosts, observations) = (parse_hosts(&reply), parse_observations(&reply));
-            // Baton's first release reports no feature level.
-            let level = FeatureLevel(reply.level).max(FeatureLevel::FIRST);
-            let expiry = certificate_expiry(reply.certificate_ends_unix_s);
-            (peer, hosts, Moment(reply.now_unix_ms), observations, reply.settled, level, expiry)
-        });
-        let mut connected_hosts: BTreeMap<String, BTreeSet<HostName>> = BTreeMap::new();
-        let mut learner_hosts = BTreeMap::new();
-        let mut clocks = BTreeMap::new();
-        let mut observations: BTreeMap<String, BTreeMap<HostName, Vec<ComponentProbeResult>>> = BTreeMap::new();
-        let mut warmed_up: BTreeSet<String> = BTreeSet::new();
-        let mut levels = BTreeMap::from([(self.local_name.clone(), FeatureLevel::SUPPORTED)]);
-        let own = self.tls.as_ref().and_then(|tls| certificate_expiry(tls.certificate_ends_unix_s()));
-        let mut certificates: BTreeMap<String, Moment> =
-            own.map(|expiry| (self.local_name.clone(), expiry)).into_iter().collect();
-        for (peer, hosts, now, reported, is_warmed_up, level, expiry) in parsed {
-            let name = peer.name.clone();
-            certificates.extend(expiry.map(|expiry| (name.clone(), expiry)));
-            levels.insert(name.clone(), level);
-            // A non-voter also replicates the log, but does not count towards a majority.
-            if !peer.is_voter {
-                learner_hosts.insert(name, hosts);
-                continue;
-            }
-            clocks.insert(name.clone(), now);
-            observations.insert(name.clone(), reported);
-            if is_warmed_up {
-                warmed_up.insert(name.clone());
-            }
-            connected_hosts.insert(name, hosts);
-        }
-        clocks.insert(self.local_name.clone(), Moment(self.clock.now_unix_ms()));
-        connected_hosts.insert(self.local_name.clone(), silence::reachable_hosts(&self.log, &self.sessions));
-        observations.insert(self.local_name.clone(), (*self.sessions.observations()).clone());
-        if self.sessions.is_warmed_up() {
-            warmed_up.insert(self.local_name.clone());
-        }
-        let members = self.log.status().members;
-        let levels = MemberFeatureLevels::of(members.values().map(|member| member.node.name.as_str()), &levels);
-        let missing_agents = self.missing_agents.lock().record(&connected_hosts, self.clock.monotonic_ms());
-        ReachabilitySnapshot {
-            connected_hosts,
-            learner_hosts,
-            missing_agents,
+
+        let mut survey = ReachabilitySnapshot {
             unreachable_voters,
-            applied: BTreeMap::new(),
-            clocks,
-            observations,
-            warmed_up,
-            certificates,
             identity_errors,
             diverged,
             stalled_disks,
@@ -334,10 +285,39 @@ impl ReachabilityPoller {
             clock_skews,
             slow_round_trips: self.round_trips.lock().slow(),
             revoked_hosts: self.revoked_hosts(),
-            levels,
             sites,
             coordinators: self.voters(),
+            ..ReachabilitySnapshot::default()
+        };
+        let mut levels = BTreeMap::from([(self.local_name.clone(), FeatureLevel::SUPPORTED)]);
+        for (PeerClient { name, is_voter, .. }, reply) in &replies {
+            let expiry = certificate_expiry(reply.certificate_ends_unix_s);
+            survey.certificates.extend(expiry.map(|expiry| (name.clone(), expiry)));
+            // Baton's first release reports no feature level.
+            levels.insert(name.clone(), FeatureLevel(reply.level).max(FeatureLevel::FIRST));
+            // A non-voter also replicates the log, but does not count towards a majority.
+            if *is_voter {
+                survey.clocks.insert(name.clone(), Moment(reply.now_unix_ms));
+                survey.record(name, parse_hosts(reply), parse_observations(reply), reply.settled);
+            } else {
+                survey.learner_hosts.insert(name.clone(), parse_hosts(reply));
+            }
         }
+
+        let expiry = self.tls().and_then(|tls| certificate_expiry(tls.certificate_ends_unix_s()));
+        survey.certificates.extend(expiry.map(|expiry| (self.local_name.clone(), expiry)));
+        survey.clocks.insert(self.local_name.clone(), Moment(self.clock.now_unix_ms()));
+        self.record_own_sessions(&mut survey);
+
+        let members = self.log.status().members;
+        survey.levels = MemberFeatureLevels::of(members.values().map(|member| member.node.name.as_str()), &levels);
+        survey.missing_agents = self.missing_agents.lock().record(&survey.connected_hosts, self.clock.monotonic_ms());
+        survey
+    }
+
+    fn record_own_sessions(&self, survey: &mut ReachabilitySnapshot) {
+        let (hosts, health) = (silence::reachable_hosts(&self.log, &self.sessions), self.sessions.observations());
+        survey.record(&self.local_name, hosts, (*health).clone(), self.sessions.is_warmed_up());
     }
 }
 

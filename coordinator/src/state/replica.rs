@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use baton_decision::copy_group_state;
+use baton_decision::{copy_group_state, copy_state_header};
 use baton_engine::{
     apply::{LogPosition, apply_with_audit},
     codec::{self, StateCodecError},
@@ -57,7 +57,7 @@ impl StateReplica {
     /// Copies all groups without their runs, for use outside the Raft log lock. The copy shares the groups' definition
     /// files with the original.
     pub fn groups(&self) -> ReplicatedState {
-        ReplicatedState { groups: self.state.groups.clone(), ..self.header_only() }
+        ReplicatedState { groups: self.state.groups.clone(), ..copy_state_header(&self.state) }
     }
 
     /// Copies one group for use outside the Raft log lock. See [`copy_group_state`].
@@ -69,7 +69,10 @@ impl StateReplica {
     pub fn group_with_dependencies(&self, name: &GroupName) -> ReplicatedState {
         let dependencies = self.state.groups.get(name).into_iter().flat_map(|group| &group.definition.depends_on);
         let copy = |name: &GroupName| Some((name.clone(), self.state.groups.get(name)?.clone()));
-        ReplicatedState { groups: dependencies.chain([name]).filter_map(copy).collect(), ..self.header_only() }
+        ReplicatedState {
+            groups: dependencies.chain([name]).filter_map(copy).collect(),
+            ..copy_state_header(&self.state)
+        }
     }
 
     /// Copies one run with its group, for use outside the log lock. `None` if there is no such run.
@@ -77,12 +80,7 @@ impl StateReplica {
         let run = self.state.runs.get(id)?.clone();
         let groups = self.state.groups.get(&id.group).map(|group| (id.group.clone(), group.clone()));
         let (groups, runs) = (groups.into_iter().collect(), [(id.clone(), run)].into());
-        Some(ReplicatedState { groups, runs, ..self.header_only() })
-    }
-
-    fn header_only(&self) -> ReplicatedState {
-        let ReplicatedState { index, generation, begun, last_recovery, level, latest, .. } = self.state;
-        ReplicatedState { index, generation, begun, last_recovery, level, latest, ..ReplicatedState::default() }
+        Some(ReplicatedState { groups, runs, ..copy_state_header(&self.state) })
     }
 
     /// Returns the index of the last Raft log entry that may have changed this group or its runs.

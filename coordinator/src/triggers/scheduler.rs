@@ -287,7 +287,7 @@ impl RunScheduler {
 
     /// Proposes a command with this coordinator as its author. If that fails, a later tick retries.
     async fn propose_as_coordinator(&self, reason: &str, command: LogCommand) {
-        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), reason, None, command).await {
+        if let Err(error) = self.proposer.propose_own(reason, command).await {
             tracing::debug!(%error, "failed to record the schedule change");
         }
     }

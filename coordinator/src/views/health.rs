@@ -214,10 +214,6 @@ pub fn automatic(state: &ReplicatedState, group: &state::Group, definition: &Gro
             (mode, format!("{} when {condition} for {}", policy.runbook, policy.holds_for), watches)
         }
     };
-    let watches_any = match &definition.automatic {
-        Some(AutomaticFailoverSetting::Policy(policy)) => policy.condition.any.clone(),
-        Some(AutomaticFailoverSetting::ManualOnly(_)) | None => Vec::new(),
-    };
     Some(AutoFailoverView {
         mode,
         what: description,
@@ -238,7 +234,7 @@ pub fn automatic(state: &ReplicatedState, group: &state::Group, definition: &Gro
         refused: Vec::new(),
         missing_consent: baton_decision::failover::policy::missing_consent(group, definition),
         watches,
-        watches_any,
+        watches_any: definition.failover_policy().map(|policy| policy.condition.any.clone()).unwrap_or_default(),
     })
 }
 

@@ -190,7 +190,7 @@ fn clone_pair<K: Clone, V: Clone>((key, value): (&K, &V)) -> (K, V) {
 }
 
 /// Whether planned steps may still run: the run has not finished and is not being aborted.
-fn is_continuing(run: &Run) -> bool {
+pub(super) fn is_continuing(run: &Run) -> bool {
     !run.phase.is_finished() && !run.phase.is_abort()
 }
 

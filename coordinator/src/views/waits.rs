@@ -11,7 +11,7 @@ use baton_engine::{
 use baton_model::{plan::PlanStep, time::Moment};
 use baton_status::view::{AvailableRunCommandView, StepWaitConditionView};
 
-use super::{group::disconnected_since, run_commands};
+use super::{group::disconnected_since, run::is_continuing, run_commands};
 use crate::agents::sessions::AgentSessionRegistry;
 
 /// The inputs for describing what a run is waiting for.
@@ -31,8 +31,7 @@ impl RunWaitContext<'_> {
         state: &StepState,
         question: Option<&str>,
     ) -> Vec<StepWaitConditionView> {
-        let is_continuing = !self.run.phase.is_finished() && !self.run.phase.is_abort();
-        let step_wait = planned.filter(|_| is_continuing).and_then(|step| match &state.verdict {
+        let step_wait = planned.filter(|_| is_continuing(self.run)).and_then(|step| match &state.verdict {
             StepStatus::Waiting => {
                 let response = run_commands::confirm_command(self.run, &step.id);
                 let what = question.unwrap_or(&step.name).to_owned();

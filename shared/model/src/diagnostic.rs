@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::yaml::SourcePosition;
+
 /// Maximum number of diagnostics reported per file. When a file has more, they usually share a single cause.
 pub const DIAGNOSTICS_MAX: usize = 50;
 
@@ -20,6 +22,12 @@ pub struct ConfigDiagnostic {
     pub message: String,
     /// How to fix it; may be empty.
     pub remedy: String,
+}
+
+impl ConfigDiagnostic {
+    pub fn new(file: &str, at: SourcePosition, code: &'static str, message: String, remedy: impl Into<String>) -> Self {
+        Self { file: file.to_owned(), line: at.line, column: at.column, code, message, remedy: remedy.into() }
+    }
 }
 
 impl fmt::Display for ConfigDiagnostic {

@@ -202,6 +202,19 @@ fn collect_group_issues(
     sort_and_limit(found.collect())
 }
 
+/// Parses the valid group files that contain `key`. The other files are skipped without parsing them.
+fn parse_groups_with<'a>(
+    files: &'a [(String, String)],
+    key: &'static str,
+) -> impl Iterator<Item = (&'a (String, String), Group)> {
+    files
+        .iter()
+        .filter(move |(path, text)| {
+            text.contains(key) && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
+        })
+        .filter_map(|file| Some((file, parse::parse_group(&file.0, &file.1).ok()?)))
+}
+
 /// Warns about valid configuration that is probably unintended.
 pub fn check_warnings(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     let runbooks =
@@ -249,14 +262,7 @@ pub fn to_diagnostic(path: &str, text: &str, gap: GroupConfigIssue) -> ConfigDia
     let keys: Vec<&str> = gap.key_path.iter().map(String::as_str).collect();
     let at = yaml::parse(path, text)
         .map_or(SourcePosition { line: 1, column: 1 }, |root| position::under_keys(&root, &keys, ""));
-    ConfigDiagnostic {
-        file: path.to_owned(),
-        line: at.line,
-        column: at.column,
-        code: gap.code,
-        message: gap.message,
-        remedy: gap.remedy,
-    }
+    ConfigDiagnostic::new(path, at, gap.code, gap.message, gap.remedy)
 }
 
 fn runbook_reference_position(groups: &[(&str, Group, CrossFileReferences)], path: &str, name: &str) -> SourcePosition {

@@ -12,7 +12,7 @@ use crate::{
     group::Group,
     notifications::NotificationConfig,
     runbook::Runbook,
-    yaml::{self, SourcePosition},
+    yaml::{self, SourcePosition, YamlNode},
 };
 
 mod access;
@@ -69,32 +69,12 @@ pub fn parse_notices(path: &str, text: &str) -> Result<NotificationConfig, Vec<C
 /// Parses a group file. Returns the group, the names that it references in other files, and its errors. The group may
 /// be returned despite errors, so that checks across files can still run.
 pub(crate) fn read_group(path: &str, text: &str) -> (Option<Group>, CrossFileReferences, Vec<ConfigDiagnostic>) {
-    let mut faults = DiagnosticSink::new(path);
-    let mut uses = CrossFileReferences::default();
-    let group = match yaml::parse(path, text) {
-        Ok(root) => group::read(&root, &mut uses, &mut faults),
-        Err(found) => {
-            faults.list = found;
-            None
-        }
-    };
-    uses.warnings = faults.warnings;
-    (group, uses, faults.list)
+    read_file(path, text, group::read)
 }
 
 /// Parses a runbook file. Returns the runbook, the names that it references in other files, and its errors.
 pub(crate) fn read_runbook(path: &str, text: &str) -> (Option<Runbook>, CrossFileReferences, Vec<ConfigDiagnostic>) {
-    let mut faults = DiagnosticSink::new(path);
-    let mut uses = CrossFileReferences::default();
-    let runbook = match yaml::parse(path, text) {
-        Ok(root) => runbook::read(&root, text, &mut uses, &mut faults),
-        Err(found) => {
-            faults.list = found;
-            None
-        }
-    };
-    uses.warnings = faults.warnings;
-    (runbook, uses, faults.list)
+    read_file(path, text, |root, uses, faults| runbook::read(root, text, uses, faults))
 }
 
 /// Returns the notification configuration, the names it uses, and its errors.
@@ -102,17 +82,22 @@ pub(crate) fn read_notices(
     path: &str,
     text: &str,
 ) -> (Option<NotificationConfig>, CrossFileReferences, Vec<ConfigDiagnostic>) {
+    read_file(path, text, notifications::read)
+}
+
+fn read_file<T>(
+    path: &str,
+    text: &str,
+    read: impl FnOnce(&YamlNode, &mut CrossFileReferences, &mut DiagnosticSink<'_>) -> Option<T>,
+) -> (Option<T>, CrossFileReferences, Vec<ConfigDiagnostic>) {
     let mut faults = DiagnosticSink::new(path);
     let mut uses = CrossFileReferences::default();
-    let notices = match yaml::parse(path, text) {
-        Ok(root) => notifications::read(&root, &mut uses, &mut faults),
-        Err(found) => {
-            faults.list = found;
-            None
-        }
+    let content = match yaml::parse(path, text) {
+        Ok(root) => read(&root, &mut uses, &mut faults),
+        Err(found) => return (None, uses, found),
     };
     uses.warnings = faults.warnings;
-    (notices, uses, faults.list)
+    (content, uses, faults.list)
 }
 
 /// Collects the errors and warnings of one file.
@@ -139,16 +124,12 @@ impl<'a> DiagnosticSink<'a> {
         if let Some(hint) = baton_encoding::hint_for_message(&message) {
             remedy = if remedy.is_empty() { hint } else { format!("{remedy}; {hint}") };
         }
-        self.list.push(self.diagnostic(at, code, message, remedy));
+        self.list.push(ConfigDiagnostic::new(self.file, at, code, message, remedy));
     }
 
     /// Adds a warning, which does not reject the file.
     pub(crate) fn warn(&mut self, at: SourcePosition, code: &'static str, message: String, remedy: String) {
-        self.warnings.push(self.diagnostic(at, code, message, remedy));
-    }
-
-    fn diagnostic(&self, at: SourcePosition, code: &'static str, message: String, remedy: String) -> ConfigDiagnostic {
-        ConfigDiagnostic { file: self.file.to_owned(), line: at.line, column: at.column, code, message, remedy }
+        self.warnings.push(ConfigDiagnostic::new(self.file, at, code, message, remedy));
     }
 
     /// Reports an undefined name, suggesting the closest known name or listing all of them.

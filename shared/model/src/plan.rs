@@ -81,6 +81,10 @@ impl ExecutionPlan {
     pub fn steps(&self) -> impl Iterator<Item = &PlanStep> {
         self.stages.iter().flat_map(|stage| &stage.steps)
     }
+    /// The steps of one stage; none after the last stage.
+    pub fn stage_steps(&self, stage: usize) -> &[PlanStep] {
+        self.stages.get(stage).map_or(&[][..], |stage| &stage.steps)
+    }
     /// All host tasks in the plan, including undo tasks.
     pub fn tasks(&self) -> impl Iterator<Item = &PlannedTask> {
         self.steps().flat_map(|step| step.tasks().iter().chain(&step.undo))

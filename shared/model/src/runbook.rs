@@ -88,13 +88,7 @@ impl Runbook {
 
     /// All actions of all steps, including undo actions.
     pub fn all_actions(&self) -> impl Iterator<Item = (&StepDefinition, &ActionDefinition)> {
-        self.all_steps().flat_map(|step| {
-            let own = match &step.work {
-                StepOperationDefinition::Action(action) => Some(action),
-                _ => None,
-            };
-            own.into_iter().chain(&step.undo).map(move |action| (step, action))
-        })
+        self.all_steps().flat_map(|step| step.actions().map(move |action| (step, action)))
     }
 
     /// The inputs that an operator must provide.

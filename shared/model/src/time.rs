@@ -23,13 +23,15 @@ impl Moment {
     }
     /// Formats the timestamp for display, to the minute: `2026-11-22 01:00 UTC`.
     pub fn utc(self) -> String {
-        let known = i64::try_from(self.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        known.map_or_else(|| format!("{} ms", self.0), |at| at.strftime("%Y-%m-%d %H:%M UTC").to_string())
+        self.format_utc("%Y-%m-%d %H:%M UTC")
     }
     /// Formats the timestamp as RFC 3339 for machine-readable output: `2026-11-21T02:59:46.120Z`.
     pub fn rfc3339(self) -> String {
+        self.format_utc("%Y-%m-%dT%H:%M:%S%.3fZ")
+    }
+    fn format_utc(self, pattern: &str) -> String {
         let known = i64::try_from(self.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        known.map_or_else(|| format!("{} ms", self.0), |at| at.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string())
+        known.map_or_else(|| format!("{} ms", self.0), |at| at.strftime(pattern).to_string())
     }
     /// The time elapsed since `earlier`, or zero if clock skew puts `earlier` after `self`.
     pub fn since(self, earlier: Moment) -> TimeSpan {

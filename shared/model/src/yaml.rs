@@ -107,6 +107,10 @@ impl YamlNode {
     pub fn get(&self, key: &str) -> Option<&YamlNode> {
         self.entry(key).map(|entry| &entry.node)
     }
+    /// The entries of the mapping under `key`; none if the key is missing or holds anything else.
+    pub fn entries_under(&self, key: &str) -> &[YamlEntry] {
+        self.get(key).map_or(&[][..], YamlNode::entries)
+    }
     /// Converts the YAML tree to JSON, dropping the source positions.
     pub fn to_json(&self) -> Value {
         match &self.content {
@@ -179,14 +183,7 @@ impl YamlTreeBuilder<'_> {
         message: impl Into<String>,
         remedy: impl Into<String>,
     ) {
-        self.faults.push(ConfigDiagnostic {
-            file: self.file.to_owned(),
-            line: at.line,
-            column: at.column,
-            code,
-            message: message.into(),
-            remedy: remedy.into(),
-        });
+        self.faults.push(ConfigDiagnostic::new(self.file, at, code, message.into(), remedy));
     }
 
     fn handle_event(&mut self, event: Event<'_>, span: Span) -> YamlParserControlFlow {

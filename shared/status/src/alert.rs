@@ -114,6 +114,11 @@ impl Alert {
         Self { key, grade: severity, group: Some(group.name.clone()), since: None, says: message, command: None }
     }
 
+    fn for_coordinators(key: &str, severity: AlertSeverity, message: String) -> Self {
+        let key = format!("coordinators/{key}");
+        Self { key, grade: severity, group: None, since: None, says: message, command: None }
+    }
+
     fn with_since(self, since: Option<Moment>) -> Self {
         Self { since, ..self }
     }
@@ -124,13 +129,8 @@ impl Alert {
 }
 
 fn coordinator_alerts(cluster: &ClusterView, is_stale: bool) -> Vec<Alert> {
-    let alert = |key: &str, severity: AlertSeverity, message: String| Alert {
-        key: format!("coordinators/{key}"),
-        grade: severity,
-        group: None,
-        since: None,
-        says: message,
-        command: Some("baton cluster members".to_owned()),
+    let alert = |key: &str, severity: AlertSeverity, message: String| {
+        Alert::for_coordinators(key, severity, message).with_command("baton cluster members".to_owned())
     };
     let certificates = certificate::expiring_on_coordinators(cluster)
         .into_iter()
@@ -416,7 +416,7 @@ fn warnings(group: &GroupView) -> Vec<Alert> {
 }
 
 /// Formats names as `a, b and 3 more`.
-fn format_names(names: Vec<&str>) -> String {
+fn format_names(names: impl IntoIterator<Item: ToString>) -> String {
     join_truncated(names, NAMED_MAX)
 }
 

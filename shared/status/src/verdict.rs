@@ -172,7 +172,7 @@ pub fn is_primary_unreachable(group: &GroupView) -> bool {
 }
 
 fn find_commit_obstacle(group: &GroupView) -> Option<String> {
-    let refusal = || group.members.iter().find_map(|member| member.replication.as_ref()?.cannot_commit.clone());
+    let refusal = || group.replication_statuses().find_map(|own| own.cannot_commit.clone());
     let waiting = missing_acknowledgement(group)
         .map(|reason| format!("{reason}; restore the standby, or turn synchronous replication off"));
     Some(format!("commits on {} are blocked: {}", group.primary, refusal().or(waiting)?))
@@ -180,13 +180,13 @@ fn find_commit_obstacle(group: &GroupView) -> Option<String> {
 
 /// Why clients cannot use a part of the primary's data, if they cannot.
 pub(crate) fn describe_unusable_data(group: &GroupView) -> Option<String> {
-    let primary = group.members.iter().find(|member| member.primary)?.replication.as_ref()?;
+    let primary = group.primary_replication()?;
     Some(format!("{} serves only in part: {}", group.primary, primary.status.unusable_data.as_ref()?))
 }
 
 /// Why commits wait for a synchronous standby, if they do.
 pub(crate) fn missing_acknowledgement(group: &GroupView) -> Option<&str> {
-    let sampled = group.members.iter().find_map(|member| member.replication.as_ref()?.blocked_commits.as_deref());
+    let sampled = group.replication_statuses().find_map(|own| own.blocked_commits.as_deref());
     let is_below_minimum = group.replication.as_ref().is_some_and(GroupReplicationView::blocks_commits);
     sampled.or(is_below_minimum.then_some("fewer standbys are available than replication.synchronous.min"))
 }

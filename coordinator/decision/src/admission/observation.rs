@@ -243,11 +243,12 @@ fn may_hold_unreplicated_writes(
     member: &MemberName,
     replication: Option<&MemberReplicationStatus>,
 ) -> bool {
+    let group = state.groups.get(&plan.group);
     // A run with `replica.*` steps may have had a proof although it was forced. Otherwise it has flagged the member.
-    let keeps_flags = state.groups.get(&plan.group).is_some_and(|group| group.definition.replication.is_some());
+    let keeps_flags = group.is_some_and(|group| group.definition.replication.is_some());
     let is_covered_by_flag = |run: &Run| keeps_flags && run.replication != Default::default();
     let is_lossy = |run: Option<&Run>| run.is_none_or(|run| run.plan.may_lose_writes() && !is_covered_by_flag(run));
-    let condition = state.groups.get(&plan.group).and_then(|group| group.standings.get(member));
+    let condition = group.and_then(|group| group.standings.get(member));
     let by_history = match condition {
         Some(MemberUnavailability::Lost { .. }) => true,
         Some(MemberUnavailability::Detached { by, .. }) => is_lossy(state.runs.get(by)),
@@ -259,7 +260,7 @@ fn may_hold_unreplicated_writes(
             is_broken && state.promoting_run(&plan.group).is_some_and(|run| run.plan.may_lose_writes())
         }
     };
-    let is_flagged = state.groups.get(&plan.group).is_some_and(|group| {
+    let is_flagged = group.is_some_and(|group| {
         group.replication.is_primary_outdated || group.replication.possibly_diverged.contains(member)
     });
     *member != plan.old && (by_history || is_flagged || replication.is_some_and(|standby| standby.has_own_writes))

@@ -11,7 +11,7 @@ use baton_model::{
     expression::Expression,
     ids::{HostName, MemberName, StepId},
     outcome::Fault,
-    plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
+    plan::{ExecutionPlan, PlanStep, StepCondition},
     runbook::{collect_strings, expressions_of},
 };
 use baton_status::view::{DryRunFailure, TaskDryRunResult};
@@ -133,11 +133,7 @@ fn deferred_values(plan: &ExecutionPlan) -> BTreeMap<Vec<String>, Value> {
         if let StepCondition::Deferred(text) = &step.condition {
             Expression::parse(text).iter().for_each(|expression| note(None, expression));
         }
-        let tasks = match &step.work {
-            StepOperation::Act { tasks } => tasks.as_slice(),
-            _ => &[],
-        };
-        for task in tasks.iter().chain(&step.undo).filter(|task| task.deferred) {
+        for task in step.tasks().iter().chain(&step.undo).filter(|task| task.deferred) {
             let mut texts = Vec::new();
             collect_strings(&task.params, &mut texts);
             texts.into_iter().flat_map(expressions_of).for_each(|expression| note(Some(&task.host), &expression));
@@ -191,6 +187,7 @@ pub fn difference(shown: &ExecutionPlan, now: &ExecutionPlan) -> String {
 
 #[cfg(test)]
 mod tests {
+    use baton_model::plan::StepOperation;
     use serde_json::json;
 
     use super::*;

@@ -140,7 +140,7 @@ pub fn plan(
         return Err(format!("it requires inputs: {}", missing_inputs.join(", ")));
     }
     let deferred_prechecks = incident_only_prechecks(&runbook);
-    let (mut planned, mut not_applicable, mut plans) = (RunbookReadinessPlan::default(), Vec::new(), 0);
+    let (mut planned, mut not_applicable) = (RunbookReadinessPlan::default(), Vec::new());
     planned.is_optional = runbook.kind == RunbookKind::Planned
         && group.definition.runbooks.keys().any(|other| other != name && other.as_str() == "switchover");
     for to in targets(group, definition, &runbook) {
@@ -157,7 +157,6 @@ pub fn plan(
         };
         match baton_planner::plan(definition, &runbook, &definitions::planning_state(state, group), &request) {
             Ok(plan) => {
-                plans += 1;
                 planned.faults.extend(refusal(&plan));
                 planned.add_plan(plan, definition, &deferred_prechecks);
             }
@@ -166,7 +165,7 @@ pub fn plan(
         }
     }
     match not_applicable.into_iter().next() {
-        Some(reason) if plans == 0 && planned.faults.is_empty() => Err(reason),
+        Some(reason) if planned.plans.is_empty() && planned.faults.is_empty() => Err(reason),
         _ => Ok(planned),
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     state::{ReplicatedState, TaskStatus, run::ActionAfterTaskCancellation},
 };
 
-use super::{LogApplyContext, with_run};
+use super::{LogApplyContext, with_run_if_known};
 
 pub(super) fn acknowledge(
     state: &mut ReplicatedState,
@@ -24,10 +24,7 @@ pub(super) fn acknowledge(
     host: &HostName,
     acknowledged: u64,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(id) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, id, |state, run| {
+    with_run_if_known(state, id, |state, run| {
         let waiting: Vec<(StepId, ActionAfterTaskCancellation)> = run
             .steps
             .iter()

@@ -10,7 +10,7 @@ use crate::{
     state::{AutomaticFailoverLockout, ReplicatedState, Run, RunPhase, StepHandover, automatic::TEXT_BYTES_MAX},
 };
 
-use super::{LogApplyContext, with_run};
+use super::{LogApplyContext, with_run_if_known};
 
 /// Confirms that the failure that triggered an automatic failover still exists, and lets the run proceed. Further
 /// automatic failovers of the group are blocked from this point, even if this run later fails.
@@ -20,10 +20,7 @@ pub(super) fn confirm(
     id: &RunId,
     evidence: &str,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(id) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, id, |state, run| {
+    with_run_if_known(state, id, |state, run| {
         if run.phase != RunPhase::Checking {
             return Ok(ProposalResult::Already);
         }
@@ -52,10 +49,7 @@ pub(super) fn cancel(
     id: &RunId,
     reason: &str,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(id) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, id, |state, run| {
+    with_run_if_known(state, id, |state, run| {
         match run.phase {
             RunPhase::Checking => finish_canceled(state, context, run, reason),
             RunPhase::Running | RunPhase::Aborting if progress::is_unattended(state, run) => {

@@ -8,7 +8,7 @@ use baton_model::{
     outcome::Fault,
 };
 
-use super::{LogApplyContext, with_run};
+use super::{LogApplyContext, with_run_if_known};
 use crate::{
     command::ProposalResult,
     lease, progress,
@@ -24,10 +24,7 @@ pub(super) fn end(
     host: &HostName,
     how: &str,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(id) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, id, |state, run| {
+    with_run_if_known(state, id, |state, run| {
         if run.phase.is_finished() || run.phase.is_abort() {
             return Ok(ProposalResult::Already);
         }
@@ -71,10 +68,7 @@ pub(super) fn reopen(
     host: &HostName,
     why: &str,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(id) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, id, |_, run| {
+    with_run_if_known(state, id, |_, run| {
         if run.phase.is_finished() || run.phase.is_abort() {
             return Ok(ProposalResult::Already);
         }
@@ -98,10 +92,7 @@ pub(super) fn give_up(
     since: u64,
     why: &str,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(id) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, id, |state, run| {
+    with_run_if_known(state, id, |state, run| {
         let Some(current) = run.steps.get_mut(step) else { return Ok(ProposalResult::Already) };
         let waits = matches!(current.verdict, StepStatus::AwaitsLease { index, .. } if index == since);
         if !waits || !matches!(run.phase, RunPhase::Running | RunPhase::Halted { .. }) {

@@ -15,17 +15,14 @@ use crate::{
     state::{ReplicatedState, TaskState, TaskStatus},
 };
 
-use super::{LogApplyContext, with_run};
+use super::{LogApplyContext, with_run_if_known};
 
 pub(super) fn expire(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,
     id: &TaskId,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(&id.run) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, &id.run, |state, run| {
+    with_run_if_known(state, &id.run, |state, run| {
         let now = context.author.when;
         let is_finished = run.phase.is_finished();
         let mut tasks = run.steps.get(&id.step).into_iter().flat_map(|step| &step.tasks);

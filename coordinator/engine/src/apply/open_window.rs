@@ -18,7 +18,7 @@ use crate::{
     state::{ReplicatedState, RunPhase, run::StepStatus},
 };
 
-use super::{LogApplyContext, with_run};
+use super::{LogApplyContext, with_run_if_known};
 
 pub(super) fn open(
     state: &mut ReplicatedState,
@@ -28,10 +28,7 @@ pub(super) fn open(
     clocks: &BTreeMap<String, Moment>,
     coordinators: u32,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(id) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, id, |state, run| {
+    with_run_if_known(state, id, |state, run| {
         if run.phase != RunPhase::Running || run.stage != stage {
             return Ok(ProposalResult::Already);
         }

@@ -18,7 +18,7 @@ use crate::{
     state::{ReplicatedState, run::StepStatus},
 };
 
-use super::{LogApplyContext, with_run};
+use super::{LogApplyContext, with_run_if_known};
 
 /// The results of one round of connection attempts, as reported by the coordinators in a Raft log entry.
 pub(super) struct ConnectionCheckResults<'a> {
@@ -34,10 +34,7 @@ pub(super) fn report(
     step: &StepId,
     results: &ConnectionCheckResults<'_>,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(id) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, id, |state, run| {
+    with_run_if_known(state, id, |state, run| {
         let plan = Arc::clone(&run.plan);
         let planned = plan.steps().find(|planned| planned.id == *step);
         let Some((endpoints, from)) = planned.and_then(|planned| match &planned.work {

@@ -11,7 +11,7 @@ use baton_model::{
     plan::UnreachableHostPolicy,
 };
 
-use super::{LogApplyContext, with_run};
+use super::{LogApplyContext, with_run_if_known};
 use crate::{
     command::ProposalResult,
     due::can_give_up,
@@ -29,10 +29,7 @@ pub(super) fn skip(
     evidence: &str,
     at_rest: bool,
 ) -> Result<ProposalResult, Fault> {
-    if !state.runs.contains_key(&id.run) {
-        return Ok(ProposalResult::Already);
-    }
-    with_run(state, &id.run, |state, run| {
+    with_run_if_known(state, &id.run, |state, run| {
         let is_skippable =
             run.source_step(&id.step).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip);
         let needs_operator = may_leave_second_writer(state, run, id);

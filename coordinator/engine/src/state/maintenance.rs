@@ -51,7 +51,7 @@ impl ReplicatedState {
     pub fn awaits_drained_member(&self, name: &GroupName) -> bool {
         let run = self.open_run(name).filter(|run| !run.phase.is_abort());
         let Some(run) = run.filter(|_| self.level.has(GatedClusterFeature::PlannedStops)) else { return false };
-        let current = run.plan.stages.get(run.stage).map_or(&[][..], |stage| &stage.steps);
+        let current = run.plan.stage_steps(run.stage);
 
         let is_awaited = |step: &PlanStep| {
             let member = run.maintenance_steps().find(|(own, _)| own.id == step.id).map(|(_, member)| member);

@@ -418,12 +418,7 @@ impl Run {
     pub fn current_steps(&self) -> Vec<StepId> {
         match &self.undo {
             Some(undo) => undo.last().cloned().into_iter().collect(),
-            None => self
-                .plan
-                .stages
-                .get(self.stage)
-                .map(|stage| stage.steps.iter().map(|step| step.id.clone()).collect())
-                .unwrap_or_default(),
+            None => self.plan.stage_steps(self.stage).iter().map(|step| step.id.clone()).collect(),
         }
     }
 
@@ -438,7 +433,7 @@ impl Run {
         if self.undo.is_some() {
             return Vec::new();
         }
-        let steps = plan.stages.get(self.stage).map_or(&[][..], |stage| &stage.steps).iter();
+        let steps = plan.stage_steps(self.stage).iter();
         let waits =
             |step: &&PlanStep| self.steps.get(&step.id).is_some_and(|state| state.verdict == StepStatus::AwaitsWindow);
         steps.filter(waits).filter_map(|step| Some((&step.id, step.window.as_ref()?))).collect()

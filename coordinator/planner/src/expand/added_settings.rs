@@ -58,7 +58,7 @@ pub fn avoid_collisions(
 }
 
 fn settings_of(manifest: &YamlNode) -> Vec<YamlEntry> {
-    manifest.get("settings").map_or(&[][..], YamlNode::entries).to_vec()
+    manifest.entries_under("settings").to_vec()
 }
 
 fn is_added(setting: &YamlEntry) -> bool {
@@ -102,7 +102,7 @@ fn find_owner<'a>(
 
 /// Returns the variables of this name wherever the setting applies: in the group, its members, or the hosts of a role.
 fn find_variables<'a>(group: &'a YamlNode, setting: &YamlEntry, name: &str) -> Vec<&'a YamlEntry> {
-    let section = |key: &str| group.get(key).map_or(&[][..], YamlNode::entries).iter();
+    let section = |key: &str| group.entries_under(key).iter();
     let owners: Vec<&YamlNode> = match setting.node.get("on").and_then(YamlNode::text) {
         None => vec![group],
         Some(ON_MEMBERS) => section("members").map(|member| &member.node).collect(),

@@ -14,7 +14,7 @@ pub struct SettingIndex {
 
 impl SettingIndex {
     pub fn new(group: &YamlNode, products: &[LoadedProduct]) -> Self {
-        let entries = |node: &YamlNode, key: &str| node.get(key).map_or(&[][..], YamlNode::entries).to_vec();
+        let entries = |node: &YamlNode, key: &str| node.entries_under(key).to_vec();
         let owners = ["hosts", "members"].into_iter().flat_map(|section| entries(group, section));
         Self {
             of_hosts_and_members: owners.flat_map(|owner| entries(&owner.node, "vars")).collect(),

@@ -66,7 +66,7 @@ pub fn resolve(group: &YamlNode, products: &[LoadedProduct], reads: &ReferencedV
                 let named = declared.iter().filter(|setting| is_misplaced && setting.key == name);
                 named.filter_map(|setting| setting.node.get("on")?.text()).find(|on| *on != ON_MEMBERS)
             };
-            for entry in owner.node.get("vars").map_or(&[][..], YamlNode::entries) {
+            for entry in owner.node.entries_under("vars") {
                 let Some(role) = missing_role(&entry.key) else { continue };
                 let message = format!("the setting {path}.{} is only for hosts with the role {role}", entry.key);
                 let remedy =
@@ -288,7 +288,7 @@ impl SettingResolver {
         path: &str,
         at: SourcePosition,
     ) -> YamlNode {
-        let fields: Vec<&YamlEntry> = declaration.get("fields").map_or(&[][..], YamlNode::entries).iter().collect();
+        let fields: Vec<&YamlEntry> = declaration.entries_under("fields").iter().collect();
         let value = match (given.filter(|given| !given.is_null()), declaration.get("default")) {
             (Some(given), _) => given.clone(),
             (None, Some(default)) => match evaluate(default, &self.scope) {
@@ -371,7 +371,7 @@ pub fn describe_settings(manifest: &YamlNode) -> ExpandResult<Vec<Value>> {
             "on": on,
             "description": field("description"),
         }));
-        for inner in declaration.get("fields").map_or(&[][..], YamlNode::entries) {
+        for inner in declaration.entries_under("fields") {
             describe(&format!("{name}.{}", inner.key), &inner.node, on, rows);
         }
         if let Some(item) = declaration.get("map_of") {

@@ -84,24 +84,21 @@ fn unused_variables_of(path: &str, texts: &BTreeMap<String, &str>) -> Vec<Config
     if group.get("product").and_then(YamlNode::text).is_some_and(|product| product.contains('@')) {
         return Vec::new();
     }
-    let listed = group.get("runbooks").map_or(&[][..], YamlNode::entries);
+    let listed = group.entries_under("runbooks");
     let runbooks: Option<Vec<YamlNode>> =
         listed.iter().map(|entry| parse(&resolve_runbook_path(path, entry.node.text()?))).collect();
     let Some(runbooks) = runbooks.filter(|runbooks| !runbooks.is_empty()) else { return Vec::new() };
     let mut reads = ReferencedVariables::default();
     runbooks.iter().chain([&group]).for_each(|file| reads.add(file));
-    let variables = group.get("vars").map_or(&[][..], YamlNode::entries);
+    let variables = group.entries_under("vars");
     let unused = variables.iter().filter(|variable| !reads.of_group(&variable.key));
-    let warnings = unused.map(|variable| ConfigDiagnostic {
-        file: path.to_owned(),
-        line: variable.at.line,
-        column: variable.at.column,
-        code: btn::NO_EFFECT,
-        message: format!("nothing reads vars.{}", variable.key),
-        remedy: match closest_name(&variable.key, reads.group.iter().map(String::as_str)) {
+    let warnings = unused.map(|variable| {
+        let message = format!("nothing reads vars.{}", variable.key);
+        let remedy = match closest_name(&variable.key, reads.group.iter().map(String::as_str)) {
             Some(name) => format!("did you mean {name:?}?"),
             None => "remove it".to_owned(),
-        },
+        };
+        ConfigDiagnostic::new(path, variable.at, btn::NO_EFFECT, message, remedy)
     });
     warnings.collect()
 }

@@ -17,13 +17,6 @@ impl ConfigSourceFile<'_> {
     }
 
     pub(super) fn diagnostic(&self, at: SourcePosition, message: String, remedy: &str) -> ConfigDiagnostic {
-        ConfigDiagnostic {
-            file: self.path.to_owned(),
-            line: at.line,
-            column: at.column,
-            code: btn::UNPLANNABLE,
-            message,
-            remedy: remedy.to_owned(),
-        }
+        ConfigDiagnostic::new(self.path, at, btn::UNPLANNABLE, message, remedy)
     }
 }

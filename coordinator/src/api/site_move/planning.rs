@@ -184,7 +184,7 @@ impl OperatorApi {
         let configured = site.located[name].definition.drills.as_ref().map(|drills| &drills.back);
         let failback = DrillFailback { runbook: configured.unwrap_or(&group.plan.runbook).clone(), stay };
         let start = Moment(group.request.at_unix_ms).max(self.proposer.now());
-        let stored = self.log.with(|replica| replica.state.groups.get(name).cloned());
+        let stored = self.stored_group(name);
         let blocker = match group.request.inputs.is_empty() {
             true => stored.and_then(|stored| failback_blocker(name, &stored, &failback, start)),
             false => Some("the failback of a drill takes no inputs".to_owned()),

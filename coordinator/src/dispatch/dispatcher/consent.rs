@@ -10,18 +10,15 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{AgentTaskDispatcher, CompletedDispatcherProposal};
+use super::AgentTaskDispatcher;
 use crate::admission::consent;
 
 impl AgentTaskDispatcher {
     pub(super) fn refuse_without_consent(&mut self, orders: &mut Vec<PendingTaskOrder>, now: Moment) {
         orders.retain(|order| {
             let Err(fault) = self.check_consent(order, now) else { return true };
-            if self.term_state.as_mut().is_some_and(|state| state.proposed.insert(order.task.clone())) {
-                let command = LogCommand::ReportTask { task: order.task.clone(), report: refusal(fault, now).into() };
-                let completion = CompletedDispatcherProposal::Task(order.task.clone());
-                self.propose_detached(command, Some((vec![completion], self.done_tx.clone())));
-            }
+            let command = LogCommand::ReportTask { task: order.task.clone(), report: refusal(fault, now).into() };
+            self.propose_for_task(&order.task, command);
             false
         });
     }

@@ -33,7 +33,7 @@ pub(super) async fn propose(
     follow_up: Option<ProposalCompletionNotifier>,
 ) {
     let Ok(permit) = permits.acquire().await else { return };
-    let proposed = proposer.propose(proposer.local_actor(), "", None, command.clone()).await;
+    let proposed = proposer.propose_own("", command.clone()).await;
     drop(permit);
     let failed = proposed.is_err();
     match proposed {

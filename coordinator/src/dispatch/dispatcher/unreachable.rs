@@ -119,7 +119,7 @@ impl AgentTaskDispatcher {
                 state.skipped.insert(task.clone(), evidence.clone());
             }
             let command = LogCommand::SkipUnreachable { task: task.clone(), evidence, at_rest };
-            self.propose_detached(command, Some((vec![CompletedDispatcherProposal::Task(task)], self.done_tx.clone())));
+            self.propose_detached(command, vec![CompletedDispatcherProposal::Task(task)]);
         }
         next
     }
@@ -129,14 +129,7 @@ impl AgentTaskDispatcher {
     /// running.
     pub(super) fn retry_skips(&mut self, skipped: Vec<(TaskId, String)>) {
         for (task, evidence) in skipped {
-            let Some(state) = &mut self.term_state else { return };
-            if state.proposed.insert(task.clone()) {
-                let command = LogCommand::SkipUnreachable { task: task.clone(), evidence, at_rest: true };
-                self.propose_detached(
-                    command,
-                    Some((vec![CompletedDispatcherProposal::Task(task)], self.done_tx.clone())),
-                );
-            }
+            self.propose_for_task(&task, LogCommand::SkipUnreachable { task: task.clone(), evidence, at_rest: true });
         }
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use baton_engine::{due::PendingLeaseExpiryWait, progress::is_unattended, state::Run};
 use baton_model::{
     ids::HostName,
-    plan::{RunbookKind, StepOperation, UnreachableHostPolicy},
+    plan::{RunbookKind, UnreachableHostPolicy},
 };
 
 use super::{FencingContext, FencingTracker};
@@ -85,13 +85,7 @@ fn check_required_hosts(run: &Run, lost_for: impl Fn(&HostName) -> Option<Durati
         return RoleTransferClearance::Clear;
     }
     let steps = run.plan.halting_after_transfer().filter(|step| step.unreachable == UnreachableHostPolicy::Fail);
-    let mut needed = steps.flat_map(|step| {
-        let tasks = match &step.work {
-            StepOperation::Act { tasks } => tasks.as_slice(),
-            _ => &[],
-        };
-        tasks.iter().map(move |task| (step, &task.host))
-    });
+    let mut needed = steps.flat_map(|step| step.tasks().iter().map(move |task| (step, &task.host)));
     let lost = needed.find_map(|(step, host)| Some((step, host, lost_for(host)?)));
     match lost {
         None => RoleTransferClearance::Clear,

@@ -3,7 +3,12 @@
 
 use std::time::Duration;
 
-use baton_engine::{due::PendingTaskOrder, lease, progress::is_optional, state::Group};
+use baton_engine::{
+    due::PendingTaskOrder,
+    lease,
+    progress::is_optional,
+    state::{Group, ReplicatedState},
+};
 use baton_model::{
     group::{Lease, with_clock_drift},
     ids::{GroupName, HostName, RunId, TaskId},
@@ -13,38 +18,19 @@ use baton_model::{
 use super::{FencingContext, FencingTracker, LeaseHolderKey};
 use crate::{admission::consent, agents::sessions::LastGroupReport};
 
-/// Whether an unreachable host could still be serving as its group's primary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnreachableHostRisk {
-    /// The run does not have to wait for a lease on this host: the host holds none, an operator has overridden the lease
-    /// check, or no later step relies on the task.
-    NoLease,
-    /// The host's lease may still be valid, or a component may still be running there.
-    MayServe,
-    /// All leases granted to the host expired this long ago.
-    Expired(TimeSpan),
+/// Whether the run must wait for a lease on the task's host. It need not if the host holds none, an operator has
+/// overridden the lease check, or no later step relies on the task.
+fn awaits_lease(state: &ReplicatedState, task: &TaskId) -> bool {
+    let group = state.groups.get(&task.run.group);
+    let holds = group.is_some_and(|group| lease::lease_holders(group).any(|holder| *holder == task.host));
+    let is_excused = state.runs.get(&task.run).is_some_and(|run| {
+        let is_optional = run.planned_step(&task.step).is_some_and(|step| is_optional(state, run, step));
+        run.overridden("lease").is_some() || is_optional
+    });
+    holds && !is_excused
 }
 
 impl FencingTracker {
-    /// Assesses whether the host of a pending task could still be serving as primary while it is unreachable.
-    pub fn unreachable_risk(&self, context: &FencingContext<'_>, task: &TaskId) -> UnreachableHostRisk {
-        let (group, host) = (&task.run.group, &task.host);
-        let awaited = context.log.with(|replica| {
-            let state = &replica.state;
-            let holds =
-                state.groups.get(group).is_some_and(|group| lease::lease_holders(group).any(|holder| holder == host));
-            let is_excused = state.runs.get(&task.run).is_some_and(|run| {
-                let is_optional = run.planned_step(&task.step).is_some_and(|step| is_optional(state, run, step));
-                run.overridden("lease").is_some() || is_optional
-            });
-            holds && !is_excused
-        });
-        if !awaited {
-            return UnreachableHostRisk::NoLease;
-        }
-        self.fenced_for(context, group, host).map_or(UnreachableHostRisk::MayServe, UnreachableHostRisk::Expired)
-    }
-
     /// Returns the delay until a task on an unreachable host may be skipped, or `None` if waiting alone is not enough.
     /// `missing` is how much longer the host must stay disconnected to count as unreachable.
     pub fn skip_delay(
@@ -66,14 +52,15 @@ impl FencingTracker {
 
     /// Returns the delay until the task's unreachable host counts as fenced, or `None` if waiting alone is not enough.
     pub fn fencing_delay(&self, context: &FencingContext<'_>, task: &TaskId, missing: Duration) -> Option<Duration> {
-        match self.unreachable_risk(context, task) {
-            // A task on the old primary's host may be skipped only once that host's lease is guaranteed to have
-            // expired.
-            UnreachableHostRisk::MayServe => {
-                context.lease_renewal.expired_for(context.term, &task.run.group, &task.host).err().map(TimeSpan::to_std)
-            }
-            UnreachableHostRisk::Expired(_) => Some(Duration::ZERO),
-            UnreachableHostRisk::NoLease => Some(missing),
+        if !context.log.with(|replica| awaits_lease(&replica.state, task)) {
+            return Some(missing);
+        }
+
+        let (group, host) = (&task.run.group, &task.host);
+        match self.fenced_for(context, group, host) {
+            Ok(_) => Some(Duration::ZERO),
+            // The host's lease may still be valid, or a component may still be running there.
+            Err(_) => context.lease_renewal.expired_for(context.term, group, host).err().map(TimeSpan::to_std),
         }
     }
 

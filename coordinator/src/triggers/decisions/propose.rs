@@ -17,7 +17,7 @@ pub(super) async fn propose(proposer: &RaftProposer, snapshot: &GroupSnapshot, s
         }
     };
 
-    match (proposer.propose(proposer.local_actor(), reason, None, command).await, step) {
+    match (proposer.propose_own(reason, command).await, step) {
         (Ok(ProposalResult::Started { run }), NextStep::Start(request)) if request.candidate == Candidate::Failover => {
             tracing::warn!(%run, %group, "automatic failover started: {reason}");
             request.passed_over.iter().for_each(|refusal| tracing::info!(%run, "passed over a target: {refusal}"));

@@ -51,7 +51,7 @@ impl GroupObserver {
                 LogCommand::CallOffRun { run: run.clone(), why: reason }
             }
         };
-        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+        if let Err(error) = self.proposer.propose_own("", command).await {
             tracing::debug!(%run, %error, "failed to record the result of the failure recheck; will retry");
         }
     }

@@ -36,7 +36,7 @@ impl<'a> DependencyGraph<'a> {
                 let path = format!("{path} -> {next}");
                 if *next == group.name {
                     let (message, remedy) = (format!("dependency cycle: {path}"), "remove one of these dependencies");
-                    return Some(issue(btn::CONTRADICTION, &["depends_on"], message, remedy.to_owned()));
+                    return Some(GroupConfigIssue::new(btn::CONTRADICTION, &["depends_on"], message, remedy));
                 }
                 paths.extend(self.0.get(next).map(|next| (*next, path)));
             }
@@ -52,7 +52,7 @@ impl<'a> DependencyGraph<'a> {
                 None => "apply that group first, or both files together".to_owned(),
             };
             let message = format!("{} depends on unknown group {:?}", group.name, name.as_str());
-            issue(btn::UNKNOWN_NAME, &["depends_on"], message, remedy)
+            GroupConfigIssue::new(btn::UNKNOWN_NAME, &["depends_on"], message, remedy)
         });
         unknown.chain(self.find_unknown_sites(group)).collect()
     }
@@ -79,12 +79,8 @@ impl<'a> DependencyGraph<'a> {
                 }
             };
             let message = format!("member {name} is at unknown site {:?}, which no other group uses", site.as_str());
-            Some(issue(btn::UNKNOWN_NAME, &path, message, remedy.clone()))
+            Some(GroupConfigIssue::new(btn::UNKNOWN_NAME, &path, message, remedy.clone()))
         });
         issues.collect()
     }
-}
-
-fn issue(code: &'static str, path: &[&str], message: String, remedy: String) -> GroupConfigIssue {
-    GroupConfigIssue { code, key_path: path.iter().map(|key| (*key).to_owned()).collect(), message, remedy }
 }

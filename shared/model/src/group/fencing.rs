@@ -21,6 +21,10 @@ pub struct GroupConfigIssue {
 }
 
 impl GroupConfigIssue {
+    pub fn new(code: &'static str, key_path: &[&str], message: String, remedy: impl Into<String>) -> Self {
+        Self { code, key_path: key_path.iter().map(|key| (*key).to_owned()).collect(), message, remedy: remedy.into() }
+    }
+
     /// Whether `other` is the same issue, possibly from another version of the file. The message is ignored.
     pub fn is_same(&self, other: &GroupConfigIssue) -> bool {
         self.code == other.code && self.key_path == other.key_path
@@ -69,16 +73,11 @@ impl Group {
             let remedy = "set exclusive: true on each component there that must run only on the primary";
             (format!("no component is exclusive on {}", unfenced.join(", ")), remedy)
         };
-        Some(GroupConfigIssue {
-            code: btn::UNFENCED,
-            key_path: vec!["automatic".to_owned(), "mode".to_owned()],
-            message: format!(
-                "automatic failover is on, but nothing fences an old primary that is still running: {reason}"
-            ),
-            remedy: format!(
-                "{remedy}; or, to accept a temporary split brain, set two_primaries: accepted under automatic"
-            ),
-        })
+        let message =
+            format!("automatic failover is on, but nothing fences an old primary that is still running: {reason}");
+        let remedy =
+            format!("{remedy}; or, to accept a temporary split brain, set two_primaries: accepted under automatic");
+        Some(GroupConfigIssue::new(btn::UNFENCED, &["automatic", "mode"], message, remedy))
     }
 
     /// Whether lease expiry would stop any component on the member's hosts.
@@ -91,13 +90,10 @@ impl Group {
 /// Builds the issue for a component that has a `stop` action but is not primary-only (`exclusive`). Agents stop only
 /// primary-only components automatically, so they would not use the action.
 fn unused_stop(name: &ComponentName) -> GroupConfigIssue {
-    GroupConfigIssue {
-        code: btn::UNUSED_STOP,
-        key_path: vec!["components".to_owned(), name.to_string(), "stop".to_owned()],
-        message: format!(
-            "component {:?} defines \"stop\", but agents never use it because the component is not exclusive",
-            name.as_str()
-        ),
-        remedy: "set exclusive: true so that it runs only on the primary, or remove \"stop\"".to_owned(),
-    }
+    let message = format!(
+        "component {:?} defines \"stop\", but agents never use it because the component is not exclusive",
+        name.as_str()
+    );
+    let remedy = "set exclusive: true so that it runs only on the primary, or remove \"stop\"";
+    GroupConfigIssue::new(btn::UNUSED_STOP, &["components", name.as_str(), "stop"], message, remedy)
 }

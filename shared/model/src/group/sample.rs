@@ -90,9 +90,4 @@ impl HostSampleDefinition {
     pub fn built_in_database(&self) -> Option<&'static dyn Database> {
         ActionSpec::of(self.action_and_params()?.0).database
     }
-
-    /// The age after which a result is considered stale.
-    pub fn stale_after(&self) -> TimeSpan {
-        TimeSpan(self.every.0.saturating_mul(3))
-    }
 }

@@ -65,7 +65,7 @@ impl MaintenanceWindow {
     /// If a daylight saving change skips the opening or closing time, that time is shifted forward by the length of the
     /// gap. If the time occurs twice, the first occurrence is used.
     pub fn is_open(&self, moment: Moment) -> bool {
-        self.openings_around(moment, 2).any(|(opens, closes)| opens <= moment && moment < closes)
+        self.closing(moment).is_some()
     }
 
     /// The next opening at or after `moment`; `None` if there is none within [`DAYS_AHEAD`] days.

@@ -45,12 +45,8 @@ pub fn check_automatic_consent(group: &Group, name: &str, runbook: &Runbook) -> 
             ),
         ),
     };
-    Some(GroupConfigIssue {
-        code: btn::AUTOMATIC_WITHOUT_CONSENT,
-        key_path: vec!["automatic".to_owned(), "mode".to_owned()],
-        message: format!("automatic failover is on, but cannot start: runbook {name} can lose data, and {reason}"),
-        remedy,
-    })
+    let message = format!("automatic failover is on, but cannot start: runbook {name} can lose data, and {reason}");
+    Some(GroupConfigIssue::new(btn::AUTOMATIC_WITHOUT_CONSENT, &["automatic", "mode"], message, remedy))
 }
 
 fn can_prove_no_loss(runbook: &Runbook) -> bool {

@@ -52,15 +52,7 @@ struct DatabaseUsageLinter<'a> {
 
 impl DatabaseUsageLinter<'_> {
     fn warn(&mut self, at: SourcePosition, code: &'static str, message: String, remedy: &str) {
-        let file = self.path.to_owned();
-        self.found.push(ConfigDiagnostic {
-            file,
-            line: at.line,
-            column: at.column,
-            code,
-            message,
-            remedy: remedy.to_owned(),
-        });
+        self.found.push(ConfigDiagnostic::new(self.path, at, code, message, remedy));
     }
 
     /// Checks the queries and connections in a YAML subtree. `read_only` is true in sections where side effects are not

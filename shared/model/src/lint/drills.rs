@@ -2,7 +2,7 @@
 //! maintenance windows are closed at the scheduled time. The other is drills that run less often than the recovery
 //! objective requires. Neither is an error, because an operator can start a drill at any time.
 
-use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
+use super::{normalize_path, parse_groups_with, resolve_runbook_path, to_diagnostic};
 use crate::{
     diagnostic::ConfigDiagnostic,
     group::{DrillSchedule, Group, GroupConfigIssue, MaintenanceWindow},
@@ -20,12 +20,8 @@ const OPENINGS: usize = 60;
 const START_DELAYS: [TimeSpan; 2] = [TimeSpan(0), TimeSpan::from_secs(14 * 60)];
 
 pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
-    let is_candidate = |(path, text): &&(String, String)| {
-        text.contains("drills") && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
-    };
     let mut found = Vec::new();
-    for (path, text) in files.iter().filter(is_candidate) {
-        let Ok(group) = parse::parse_group(path, text) else { continue };
+    for ((path, text), group) in parse_groups_with(files, "drills") {
         let Some(drills) = &group.drills else { continue };
         let window_of = |runbook: &RunbookName| {
             let file = resolve_runbook_path(path, group.runbooks.get(runbook)?);
@@ -53,26 +49,21 @@ fn check_windows(group: &Group, drills: &DrillSchedule, windows: &[Option<String
         false => (&drills.back, &windows[1], format!("{} later", drills.stay)),
     };
     let closed = closed.as_deref().unwrap_or_default();
-    Some(GroupConfigIssue {
-        key_path: ["drills", "window"].map(str::to_owned).to_vec(),
-        code: btn::CONTRADICTION,
-        message: format!(
-            "drills can never start: they begin when window {:?} opens, but {runbook} requires window \
-             {closed:?}, which is closed {when}",
-            drills.window
-        ),
-        remedy: "use another window for drills, or change \"stay\"".to_owned(),
-    })
+    let message = format!(
+        "drills can never start: they begin when window {:?} opens, but {runbook} requires window \
+         {closed:?}, which is closed {when}",
+        drills.window
+    );
+    let remedy = "use another window for drills, or change \"stay\"";
+    Some(GroupConfigIssue::new(btn::CONTRADICTION, &["drills", "window"], message, remedy))
 }
 
 /// Warns if drills are scheduled less often than the recovery objective requires. The group would then be reported as
 /// overdue for a drill before every one.
 fn check_frequency(group: &Group, drills: &DrillSchedule) -> Option<GroupConfigIssue> {
     let required = group.objective.as_ref()?.drill_every.filter(|required| *required < drills.every)?;
-    Some(GroupConfigIssue {
-        key_path: ["drills", "every"].map(str::to_owned).to_vec(),
-        code: btn::CONTRADICTION,
-        message: format!("the objective requires a drill every {required}, but drills run only every {}", drills.every),
-        remedy: format!("set this to {required} or less, or raise drill_every in the objective"),
-    })
+    let message =
+        format!("the objective requires a drill every {required}, but drills run only every {}", drills.every);
+    let remedy = format!("set this to {required} or less, or raise drill_every in the objective");
+    Some(GroupConfigIssue::new(btn::CONTRADICTION, &["drills", "every"], message, remedy))
 }

@@ -11,7 +11,7 @@ use crate::{
     diagnostic::ConfigDiagnostic,
     expression::Expression,
     plan::{RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
-    runbook::{ActionDefinition, Runbook, StepDefinition, StepOperationDefinition, expressions_of},
+    runbook::{Runbook, StepDefinition, StepOperationDefinition, expressions_of},
     yaml::{self, YamlNode},
 };
 
@@ -86,8 +86,7 @@ struct RunbookLinter<'a> {
 impl RunbookLinter<'_> {
     fn add(&mut self, step: &StepDefinition, about: &str, code: &'static str, message: String, remedy: String) {
         let at = in_step(&self.root, step.line, about);
-        let file = self.path.to_owned();
-        self.found.push(ConfigDiagnostic { file, line: at.line, column: at.column, code, message, remedy });
+        self.found.push(ConfigDiagnostic::new(self.path, at, code, message, remedy));
     }
 
     /// Warns about field access on a value that may be null.
@@ -159,7 +158,7 @@ impl RunbookLinter<'_> {
             let message = format!("\"timeout\" has no effect on {work}, which waits indefinitely");
             self.add(step, "timeout", btn::NO_EFFECT, message, "remove it".to_owned());
         }
-        for action in actions(step) {
+        for action in step.actions() {
             for (key, message, remedy) in [
                 ("statements", "executes nothing but reports a change", "add the statements"),
                 ("exit_codes", "is the same as the default, 0", "list the exit codes that mean success, or remove it"),
@@ -180,7 +179,7 @@ impl RunbookLinter<'_> {
 
     /// Warns about inputs interpolated into SQL text, which allows SQL injection by the operator who starts the run.
     fn check_sql_injection(&mut self, step: &StepDefinition) {
-        for action in actions(step).filter(|action| action.spec().query_parameter.is_some()) {
+        for action in step.actions().filter(|action| action.spec().query_parameter.is_some()) {
             let several = action.params.get("statements").and_then(Value::as_array).into_iter().flatten();
             let all = several.chain(action.params.get("unless")).chain([&action.params]);
             for sql in all.filter_map(|statement| statement.get("sql")?.as_str()) {
@@ -194,14 +193,6 @@ impl RunbookLinter<'_> {
             }
         }
     }
-}
-
-fn actions(step: &StepDefinition) -> impl Iterator<Item = &ActionDefinition> {
-    let own = match &step.work {
-        StepOperationDefinition::Action(action) => Some(action),
-        _ => None,
-    };
-    own.into_iter().chain(&step.undo)
 }
 
 /// Returns why the variable that a step sets with `register` may be null in later steps, or `None` if it is never null.

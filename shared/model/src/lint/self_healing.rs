@@ -16,12 +16,7 @@ use crate::{
 const UNREACHABLE_AFTER_MIN: TimeSpan = TimeSpan(300);
 
 fn issue(code: &'static str, path: &[&str], message: String, remedy: impl Into<String>) -> GroupConfigIssue {
-    GroupConfigIssue {
-        code,
-        key_path: path.iter().map(|key| (*key).to_owned()).collect(),
-        message,
-        remedy: remedy.into(),
-    }
+    GroupConfigIssue::new(code, path, message, remedy)
 }
 
 fn suggest<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {

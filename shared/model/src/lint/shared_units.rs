@@ -5,13 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ConfigFileKind, detect_file_kind, to_diagnostic};
+use super::{parse_groups_with, to_diagnostic};
 use crate::{
     action::Capability,
     diagnostic::ConfigDiagnostic,
     group::{Group, GroupConfigIssue, MonitoredComponent},
     ids::{ComponentName, HostName},
-    parse,
 };
 
 /// A group's component on a host, with the systemd unit that stops it.
@@ -23,13 +22,7 @@ struct ComponentSystemdUnit<'a> {
 }
 
 pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
-    // Most groups have no primary-only (`exclusive`) component. Skip their files without parsing them.
-    let is_candidate = |(path, text): &&(String, String)| {
-        text.contains("exclusive") && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
-    };
-    let read =
-        files.iter().filter(is_candidate).filter_map(|file| Some((file, parse::parse_group(&file.0, &file.1).ok()?)));
-    let groups: Vec<(&(String, String), Group)> = read.collect();
+    let groups: Vec<_> = parse_groups_with(files, "exclusive").collect();
     let mut servers: BTreeMap<&HostName, Vec<ComponentSystemdUnit<'_>>> = BTreeMap::new();
     for (file, group) in &groups {
         for (name, component) in group.components.iter().filter(|(_, component)| component.exclusive) {
@@ -48,10 +41,9 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
             for (other, message) in others.filter_map(|other| Some((other, unit_conflict(server, other, host)?))) {
                 // Warn once, even if the groups share several hosts.
                 if reported.insert((&server.group.name, server.component, &other.group.name, &other.unit)) {
-                    let component_key_path = ["components", server.component.as_str()].map(str::to_owned).to_vec();
-                    let remedy = "give each group its own unit, such as postgresql@15-main".to_owned();
-                    let gap =
-                        GroupConfigIssue { key_path: component_key_path, code: btn::SHARED_UNIT, message, remedy };
+                    let key_path = ["components", server.component.as_str()];
+                    let remedy = "give each group its own unit, such as postgresql@15-main";
+                    let gap = GroupConfigIssue::new(btn::SHARED_UNIT, &key_path, message, remedy);
                     found.push(to_diagnostic(&server.file.0, &server.file.1, gap));
                 }
             }

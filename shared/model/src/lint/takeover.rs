@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
+use super::{normalize_path, parse_groups_with, resolve_runbook_path, to_diagnostic};
 use crate::{
     diagnostic::ConfigDiagnostic,
     group::{FailoverPolicyMode, Group, GroupConfigIssue},
@@ -13,14 +13,11 @@ use crate::{
 };
 
 pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
-    let is_candidate = |(path, text): &&(String, String)| {
-        text.contains("automatic") && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
-    };
     // Cache parsed runbooks: hundreds of groups may share one.
     let mut read: BTreeMap<String, Option<Runbook>> = BTreeMap::new();
     let mut found = Vec::new();
-    for (path, text) in files.iter().filter(is_candidate) {
-        let Some((name, file)) = parse::parse_group(path, text).ok().as_ref().and_then(runbook_of) else { continue };
+    for ((path, text), group) in parse_groups_with(files, "automatic") {
+        let Some((name, file)) = runbook_of(&group) else { continue };
         let file = resolve_runbook_path(path, &file);
         let runbook = read.entry(file).or_insert_with_key(|file| {
             let (path, text) = files.iter().find(|(path, _)| normalize_path(path) == *file)?;
@@ -31,14 +28,8 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
         let message = format!(
             "automatic failover runs {name:?}, but line {line} ({step:?}) halts the run if the failed primary's host is unreachable"
         );
-        let remedy =
-            "set unreachable: skip on that step, or use a runbook that does not need the old primary".to_owned();
-        let gap = GroupConfigIssue {
-            key_path: vec!["automatic".to_owned(), "runbook".to_owned()],
-            code: btn::CONTRADICTION,
-            message,
-            remedy,
-        };
+        let remedy = "set unreachable: skip on that step, or use a runbook that does not need the old primary";
+        let gap = GroupConfigIssue::new(btn::CONTRADICTION, &["automatic", "runbook"], message, remedy);
         found.push(to_diagnostic(path, text, gap));
     }
     found

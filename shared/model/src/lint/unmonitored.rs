@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
+use super::{normalize_path, parse_groups_with, resolve_runbook_path, to_diagnostic};
 use crate::{
     action::{ActionParams as _, service::ServiceStartParams},
     diagnostic::ConfigDiagnostic,
@@ -13,10 +13,6 @@ use crate::{
 };
 
 pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
-    // Status does not claim that a group without components is serving.
-    let is_candidate = |(path, text): &&(String, String)| {
-        text.contains("components") && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
-    };
     let starters: BTreeMap<String, Vec<(HostRole, String)>> = files
         .iter()
         .filter(|(_, text)| text.contains(ServiceStartParams::SPEC.name))
@@ -30,17 +26,14 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     }
 
     let mut found = Vec::new();
-    for (path, text) in files.iter().filter(is_candidate) {
-        let Ok(group) = parse::parse_group(path, text) else { continue };
+    // Status does not claim that a group without components is serving.
+    for ((path, text), group) in parse_groups_with(files, "components") {
         let started = group.runbooks.values().filter_map(|file| starters.get(&resolve_runbook_path(path, file)));
         let unwatched: BTreeSet<_> = started.flatten().filter(|(role, name)| !is_watched(&group, role, name)).collect();
         for (role, name) in unwatched {
-            let issue = GroupConfigIssue {
-                key_path: vec!["components".to_owned()],
-                code: btn::SERVICE_NOT_MONITORED,
-                message: format!("a runbook starts {name} on {role}, but status would not notice that it has stopped"),
-                remedy: format!("add a component: {{ on: {role}, probe: {{ service: {{ name: {name} }} }} }}"),
-            };
+            let message = format!("a runbook starts {name} on {role}, but status would not notice that it has stopped");
+            let remedy = format!("add a component: {{ on: {role}, probe: {{ service: {{ name: {name} }} }} }}");
+            let issue = GroupConfigIssue::new(btn::SERVICE_NOT_MONITORED, &["components"], message, remedy);
             found.push(to_diagnostic(path, text, issue));
         }
     }

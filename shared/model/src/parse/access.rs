@@ -27,7 +27,7 @@ pub(super) fn read(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -> Option<A
         root.at,
     );
     check_limits(root, faults);
-    let operators = root.get("access").map_or(&[][..], YamlNode::entries);
+    let operators = root.entries_under("access");
     for operator in operators {
         check_limits(&operator.node, faults);
         check_name(operator, faults);

@@ -167,7 +167,7 @@ fn check_role(entry: &YamlEntry, root: &YamlNode, faults: &mut DiagnosticSink<'_
     };
     let mut roles: BTreeSet<String> = keys(root.get("roles")).into_iter().collect();
     let mut of_members = BTreeSet::new();
-    for member in root.get("members").map_or(&[][..], YamlNode::entries) {
+    for member in root.entries_under("members") {
         of_members.extend(keys(member.node.get("hosts")));
     }
     let Some((on, at)) = entry.node.get("on").and_then(|node| Some((node.text()?, node.at))) else { return };
@@ -202,7 +202,7 @@ fn check_numbers(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
 /// the lease expires.
 pub(super) fn check_lease(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(lease) = root.entry("lease") else { return };
-    let components = root.get("components").map_or(&[][..], YamlNode::entries);
+    let components = root.entries_under("components");
     let exclusive = components.iter().any(|entry| is_exclusive(entry) && !is_replaced_only(entry));
     let node = lease.node.get("lasts").unwrap_or(&lease.node);
     let Some(span) = node.text().and_then(|text| text.parse::<TimeSpan>().ok()).filter(|span| span.0 > 0) else {

@@ -56,7 +56,7 @@ pub(super) fn read(root: &YamlNode, uses: &mut CrossFileReferences, faults: &mut
     check_objective(root, faults);
     check_schedule(root, "drills", &[("there", "switchover"), ("back", "switchover")], faults);
     check_schedule(root, "rehearsal", &[("runbook", "rehearse")], faults);
-    for entry in root.get("runbooks").map_or(&[][..], YamlNode::entries) {
+    for entry in root.entries_under("runbooks") {
         if let Some(path) = entry.node.text() {
             if path.starts_with('/') {
                 let remedy = "use a path relative to this file";
@@ -111,7 +111,7 @@ fn read_connections(connections: &YamlNode, uses: &mut CrossFileReferences, faul
 }
 
 fn keys<'a>(root: &'a YamlNode, key: &str) -> Vec<&'a str> {
-    root.get(key).map_or(&[][..], YamlNode::entries).iter().map(|entry| entry.key.as_str()).collect()
+    root.entries_under(key).iter().map(|entry| entry.key.as_str()).collect()
 }
 
 /// The host names in a node that is either a single name or a list.
@@ -140,8 +140,8 @@ fn check_names(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
             "",
         );
     }
-    let of_hosts = root.get("hosts").map_or(&[][..], YamlNode::entries).iter();
-    let of_members = root.get("members").map_or(&[][..], YamlNode::entries).iter();
+    let of_hosts = root.entries_under("hosts").iter();
+    let of_members = root.entries_under("members").iter();
     let nested = of_hosts.chain(of_members).filter_map(|entry| entry.node.get("vars"));
     for entry in root.get("vars").into_iter().chain(nested).flat_map(YamlNode::entries) {
         check_identifier(&entry.key, "a variable", entry.at, faults);
@@ -151,16 +151,16 @@ fn check_names(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
 fn check_hosts(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let known = keys(root, "hosts");
     let mut seen = BTreeMap::new();
-    for host in root.get("hosts").map_or(&[][..], YamlNode::entries) {
+    for host in root.entries_under("hosts") {
         if let Some(address) = host.node.get("address") {
             super::address::check(&host.key, address, faults);
             super::address::check_duplicate(&host.key, address, &mut seen, faults);
         }
     }
-    let shared = root.get("roles").map_or(&[][..], YamlNode::entries);
+    let shared = root.entries_under("roles");
     let mut owner: BTreeMap<&str, &str> = BTreeMap::new();
     let mut member_roles: BTreeSet<&str> = BTreeSet::new();
-    let members = root.get("members").map_or(&[][..], YamlNode::entries);
+    let members = root.entries_under("members");
     for member in members {
         let Some(hosts) = member.node.entry("hosts") else { continue };
         if hosts.node.entries().is_empty() {
@@ -335,7 +335,7 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     }
     let members = keys(root, "members");
     check_automatic_spans(node, faults);
-    let repairs = node.get("repairs").map_or(&[][..], YamlNode::entries);
+    let repairs = node.entries_under("repairs");
     for limit in repairs.iter().filter_map(|repair| repair.node.get("rate_limit")) {
         if let Some(Err(message)) = limit.text().map(str::parse::<crate::group::RepairRateLimit>) {
             faults.add(limit.at, btn::WRONG_VALUE, message, "");

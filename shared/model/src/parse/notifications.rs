@@ -53,7 +53,7 @@ pub(super) fn read(
     let decoded =
         SchemaValidator { root: schema, strings, faults }.read(&plain, schema, "the notification file", root.at);
     reject_non_secret_expressions(&plain, faults);
-    let channels = root.get("channels").map_or(&[][..], YamlNode::entries);
+    let channels = root.entries_under("channels");
     for body in channels.iter().filter_map(|channel| channel.node.get("body")) {
         check_body(body, uses, faults);
     }
@@ -226,7 +226,7 @@ fn check_channel(channel: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
 fn check_webhook_headers(channel: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let is_opsgenie = channel.get("form").and_then(YamlNode::text) == Some("opsgenie");
     let mut valid = HttpHeaders::new();
-    for header in channel.get("headers").map_or(&[][..], YamlNode::entries) {
+    for header in channel.entries_under("headers") {
         let name = header.key.to_ascii_lowercase();
         valid.insert(header.key.clone(), header.node.text().unwrap_or_default().into());
         let problem = match WEBHOOK_HEADERS.contains(&name.as_str()) || (is_opsgenie && name == "authorization") {

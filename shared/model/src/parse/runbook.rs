@@ -48,14 +48,14 @@ pub(super) fn read(
     );
 
     for key in ["inputs", "vars"] {
-        for entry in root.get(key).map_or(&[][..], YamlNode::entries) {
+        for entry in root.entries_under(key) {
             check_identifier(&entry.key, if key == "inputs" { "an input" } else { "a variable" }, entry.at, faults);
         }
     }
     if let Some((window, at)) = root.get("window").and_then(|node| Some((node.text()?, node.at))) {
         uses.windows.push((window.to_owned(), at));
     }
-    let inputs = root.get("inputs").map_or(&[][..], YamlNode::entries);
+    let inputs = root.entries_under("inputs");
     for entry in inputs {
         check_input(entry, &decoded["inputs"][&entry.key], uses, faults);
     }

@@ -229,8 +229,7 @@ pub(super) fn read_single_action(
 
 /// Checks that the group defines every referenced connection.
 pub(super) fn check_connections(uses: &CrossFileReferences, root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
-    let connections: Vec<&str> =
-        root.get("connections").map_or(&[][..], YamlNode::entries).iter().map(|one| one.key.as_str()).collect();
+    let connections: Vec<&str> = root.entries_under("connections").iter().map(|one| one.key.as_str()).collect();
     for (name, at) in uses.connections.iter().filter(|(name, _)| !name.contains("${")) {
         if !connections.contains(&name.as_str()) {
             let message = format!("the group has no connection {name:?}");
@@ -262,10 +261,9 @@ fn count_hosts(
     root: &YamlNode,
     faults: &mut DiagnosticSink<'_>,
 ) -> usize {
-    let members = root.get("members").map_or(&[][..], YamlNode::entries);
+    let members = root.entries_under("members");
     let of_members = members.iter().filter_map(|member| member.node.get("hosts")).flat_map(YamlNode::entries);
-    let roles: Vec<&YamlEntry> =
-        root.get("roles").map_or(&[][..], YamlNode::entries).iter().chain(of_members).collect();
+    let roles: Vec<&YamlEntry> = root.entries_under("roles").iter().chain(of_members).collect();
     let Some((on, at)) = entry.node.get("on").and_then(|node| Some((node.text()?, node.at))) else { return 0 };
     let named: Vec<&&YamlEntry> = roles.iter().filter(|role| role.key == on).collect();
     if named.is_empty() {

@@ -2,10 +2,19 @@
 
 use serde_json::Value;
 
-use super::{HostSelector, StepDefinition, StepOperationDefinition};
+use super::{ActionDefinition, HostSelector, StepDefinition, StepOperationDefinition};
 use crate::expression::{Expression, StringTemplate};
 
 impl StepDefinition {
+    /// The step's action, followed by its undo actions.
+    pub fn actions(&self) -> impl Iterator<Item = &ActionDefinition> {
+        let own = match &self.work {
+            StepOperationDefinition::Action(action) => Some(action),
+            _ => None,
+        };
+        own.into_iter().chain(&self.undo)
+    }
+
     /// Returns all expressions in the step: its conditions and every `${…}` in its templates.
     pub fn expressions(&self) -> Vec<Expression> {
         let when = self.when.iter().chain(&self.overwrites_data).filter_map(|text| Expression::parse(text).ok());

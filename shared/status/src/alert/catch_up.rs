@@ -15,7 +15,7 @@ fn command(group: &GroupView) -> String {
 /// Returns an alert for steps that are owed since the role moved. Clients may still be sent to the old primary.
 pub(super) fn owed(group: &GroupView) -> Option<Alert> {
     let OwedStepsView { run, since, cause, steps, is_retried, overwrites_data } = group.owed.as_ref()?;
-    let steps = format_names(steps.iter().map(String::as_str).collect());
+    let steps = format_names(steps);
     let remedy = if *is_retried { "retries them" } else { "performs them" };
     let message = format!(
         "{run} left steps undone: {steps} ({}); {CATCH_UP} {remedy}, and \"baton skip {run} --reason …\" waives them",
@@ -30,7 +30,7 @@ pub(super) fn owed(group: &GroupView) -> Option<Alert> {
 
 /// With `replication`, starting and promoting the server are never owed: the `start` runbook does both.
 fn needs_start_first(group: &GroupView) -> bool {
-    let primary = group.members.iter().find(|member| member.primary).and_then(|member| member.replication.as_ref());
+    let primary = group.primary_replication();
     group.replication.is_some()
         && primary.is_some_and(|own| matches!(own.status.role, ReplicationRole::Standby | ReplicationRole::Down))
 }
@@ -39,8 +39,8 @@ fn needs_start_first(group: &GroupView) -> bool {
 /// once such a host is back, if that configuration names a former primary.
 pub(super) fn skipped(group: &GroupView) -> Option<Alert> {
     let first = group.skipped_hosts.first()?;
-    let hosts = format_names(group.skipped_hosts.iter().map(|skipped| skipped.host.as_str()).collect());
-    let steps = format_names(first.steps.iter().map(String::as_str).collect());
+    let hosts = format_names(group.skipped_hosts.iter().map(|skipped| &skipped.host));
+    let steps = format_names(&first.steps);
     let message =
         format!("{} skipped steps on {hosts} while unreachable; not done on {}: {steps}", first.run, first.host);
     let all = group.hosts();

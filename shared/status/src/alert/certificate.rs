@@ -40,7 +40,7 @@ impl<'a> ExpiringCertificates<'a> {
             _ => ("the certificates of", "expire from"),
         };
         let on = if self.names.len() == 1 { "" } else { " onwards" };
-        format!("{of} {} {end} {}{on}", format_names(self.names.clone()), self.first.utc())
+        format!("{of} {} {end} {}{on}", format_names(&self.names), self.first.utc())
     }
 }
 
@@ -63,14 +63,9 @@ pub(super) fn expiring_on_coordinators(cluster: &ClusterView) -> Option<Alert> {
     let all = cluster.members.iter().map(|member| (member.name.as_str(), member.certificate_ends));
     let expiring = ExpiringCertificates::of(cluster.now, all)?;
     let replacement = format!("baton ca coordinator {} --address … --replace", expiring.names[0]);
-    Some(Alert {
-        key: "coordinators/certificates".to_owned(),
-        grade: expiring.severity,
-        group: None,
-        since: None,
-        says: format!("{}: agents, clients and peers will then reject these coordinators", expiring.describe()),
-        command: Some(expiring.remedy(cluster.now, replacement)),
-    })
+    let message = format!("{}: agents, clients and peers will then reject these coordinators", expiring.describe());
+    let alert = Alert::for_coordinators("certificates", expiring.severity, message);
+    Some(alert.with_command(expiring.remedy(cluster.now, replacement)))
 }
 
 /// Takes each process's name and error, and quotes the first error.
@@ -92,14 +87,7 @@ pub(super) fn unusable_on_hosts(group: &GroupView) -> Option<Alert> {
 
 pub(super) fn unusable_on_coordinators(cluster: &ClusterView) -> Option<Alert> {
     let all = cluster.members.iter().map(|member| (member.name.as_str(), member.identity_error.as_deref()));
-    Some(Alert {
-        key: "coordinators/identity".to_owned(),
-        grade: AlertSeverity::Warning,
-        group: None,
-        since: None,
-        says: describe_identity_errors("coordinator", all)?,
-        command: None,
-    })
+    Some(Alert::for_coordinators("identity", AlertSeverity::Warning, describe_identity_errors("coordinator", all)?))
 }
 
 /// Returns an alert if coordinators do not trust each other's certificates. Existing connections keep working, so the
@@ -109,16 +97,10 @@ pub(super) fn untrusted(cluster: &ClusterView) -> Option<Alert> {
     let pairs: Vec<String> = untrusted
         .map(|member| format!("{} is not trusted by {}", member.name, member.untrusted_by.join(", ")))
         .collect();
-    (!pairs.is_empty()).then(|| Alert {
-        key: "coordinators/authorities".to_owned(),
-        grade: AlertSeverity::Critical,
-        group: None,
-        since: None,
-        says: format!(
-            "coordinators trust different CAs and cannot reconnect after a restart: {}; add both CA \
-             certificates to every ca.pem",
-            pairs.join("; ")
-        ),
-        command: None,
-    })
+    let message = format!(
+        "coordinators trust different CAs and cannot reconnect after a restart: {}; add both CA \
+         certificates to every ca.pem",
+        pairs.join("; ")
+    );
+    (!pairs.is_empty()).then(|| Alert::for_coordinators("authorities", AlertSeverity::Critical, message))
 }

@@ -10,16 +10,10 @@ pub(super) fn skewed(cluster: &ClusterView) -> impl Iterator<Item = Alert> {
         let skew_ms = member.clock_skew_ms?;
         let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
         let skew = TimeSpan::from_secs(skew_ms.unsigned_abs().saturating_add(500) / 1000);
-        Some(Alert {
-            key: format!("coordinators/clock/{}", member.name),
-            grade: AlertSeverity::Warning,
-            group: None,
-            since: None,
-            says: format!(
-                "clock skew: coordinator {} is {skew} {direction} the cluster's time; check NTP on the coordinators",
-                member.name
-            ),
-            command: None,
-        })
+        let message = format!(
+            "clock skew: coordinator {} is {skew} {direction} the cluster's time; check NTP on the coordinators",
+            member.name
+        );
+        Some(Alert::for_coordinators(&format!("clock/{}", member.name), AlertSeverity::Warning, message))
     })
 }

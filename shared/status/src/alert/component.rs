@@ -47,7 +47,7 @@ pub(super) fn active_elsewhere(group: &GroupView) -> Vec<Alert> {
             }
             _ => {
                 let others = up.iter().filter(|view| !is_of_primary(group, view)).map(|view| view.host.as_str());
-                (format!("{TWO_ACTIVE}: {found}; stop it on {}", format_names(others.collect())), status_command(group))
+                (format!("{TWO_ACTIVE}: {found}; stop it on {}", format_names(others)), status_command(group))
             }
         };
         let key = format!("active/{component}");
@@ -91,7 +91,7 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
     };
     let detail = match down.first() {
         Some(first) => {
-            let hosts = format_names(down.iter().map(|view| view.host.as_str()).collect());
+            let hosts = format_names(down.iter().map(|view| &view.host));
             let is_trigger =
                 group.automatic.as_ref().is_some_and(|automatic| automatic.watches.contains(&first.component));
             let doubt = match is_trigger && down.iter().any(|view| view.never_passed && is_of_primary(group, view)) {
@@ -153,7 +153,7 @@ fn find_fencing<'a>(group: &'a GroupView, down: &ComponentView) -> Option<&'a Ag
 
 /// Whether the primary's server responds but does not accept writes, as MariaDB does after a reboot.
 fn is_primary_read_only(group: &GroupView) -> bool {
-    let primary = group.members.iter().find(|member| member.primary).and_then(|member| member.replication.as_ref());
+    let primary = group.primary_replication();
     primary.is_some_and(|own| own.status.role == ReplicationRole::Standby && own.status.upstream.is_none())
 }
 
@@ -166,7 +166,7 @@ fn lacks_only_virtual_ip(group: &GroupView) -> bool {
 /// The command that restores a route. If that cannot work, its plan says what an operator must do first.
 fn restore_command(group: &GroupView, down: &[&ComponentView]) -> Option<String> {
     let name = down.first()?.route.as_ref()?;
-    let runbook = group.runbooks.iter().find(|runbook| runbook.name == *name)?;
+    let runbook = group.runbook(name.as_str())?;
     Some(match down.iter().any(|view| view.repairable) {
         true => format!("baton run {} {name}", group.name),
         false => plan_command(group, runbook, None),
@@ -185,14 +185,14 @@ pub(super) fn is_of_route(group: &GroupView, alert: &Alert) -> bool {
 
 /// The command that previews the `start` runbook, which ends an outage without a failover.
 fn start_command(group: &GroupView) -> Option<String> {
-    let start = group.runbooks.iter().find(|runbook| runbook.name.as_str() == "start")?;
+    let start = group.runbook("start")?;
     group.open_run.is_none().then(|| plan_command(group, start, None))
 }
 
 /// The open maintenance run, if only that keeps `start` from making a read-only primary writable. A failover would
 /// supersede the run, but would move the role needlessly, and possibly to the member that the run is rebuilding.
 fn find_run_that_blocks_start(group: &GroupView) -> Option<&RunSummary> {
-    group.runbooks.iter().find(|runbook| runbook.name.as_str() == "start")?;
+    group.runbook("start")?;
     let run = group.open_run.as_ref().filter(|run| run.kind == RunbookKind::Maintenance)?;
     (run.runbook.as_str() != "start" && is_primary_read_only(group)).then_some(run)
 }
@@ -221,7 +221,7 @@ fn unknown_state(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
         true => (AlertSeverity::Critical, ", so automatic failover will not trigger"),
         false => (AlertSeverity::Warning, ""),
     };
-    let hosts = format_names(unknown.iter().map(|view| view.host.as_str()).collect());
+    let hosts = format_names(unknown.iter().map(|view| &view.host));
     let message =
         format!("the state of {} on {hosts} is unknown{consequence}{}", first.component, output_suffix(&first.what));
     let since = unknown.iter().filter_map(|view| view.since).min();

@@ -51,7 +51,7 @@ pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
     }
     let since = unreachable.iter().filter_map(|host| host.away_since).min();
     let (revoked, silent): (Vec<&HostView>, Vec<&HostView>) = unreachable.iter().partition(|host| host.revoked);
-    let names_of = |hosts: &[&HostView]| format_names(hosts.iter().map(|host| host.name.as_str()).collect());
+    let names_of = |hosts: &[&HostView]| format_names(hosts.iter().map(|host| &host.name));
     let replace = (!revoked.is_empty())
         .then(|| format!("replace the revoked certificate of {} (see \"baton ca agent --help\")", names_of(&revoked)));
     let message = |parts: [Option<String>; 2]| {

@@ -262,7 +262,7 @@ fn will_rejoin(group: &GroupView, member: &MemberView) -> bool {
 fn missing_members(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Incident> {
     let missing = Vec::from_iter(group.members.iter().filter(|member| member.is_missing()));
     let first = *missing.first()?;
-    let names = |members: &[&MemberView]| format_names(members.iter().map(|own| own.name.as_str()).collect());
+    let names = |members: &[&MemberView]| format_names(members.iter().map(|own| &own.name));
     let failover = group.last_failover.as_ref().filter(|own| own.is_unhealed(group));
 
     let describe = |member: &&MemberView| match failover {

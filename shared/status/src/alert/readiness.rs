@@ -36,7 +36,7 @@ pub(super) fn not_ready_alerts(group: &GroupView) -> Vec<Alert> {
     }
     let alert = |BlockedRunbooks { runbooks, since, cause: because }: BlockedRunbooks<'_>| {
         let first = runbooks.first()?;
-        let names: Vec<&str> = runbooks.iter().map(|runbook| runbook.name.as_str()).collect();
+        let names = runbooks.iter().map(|runbook| &runbook.name);
         let Fault { code, message, .. } = because;
         let text = format!("not ready: {}: {} ({code})", format_names(names), message.trim_end_matches('.'));
         let alert = Alert::for_group(group, &format!("ready/{}", first.name), AlertSeverity::Warning, text);

@@ -20,10 +20,7 @@ fn advise_recovery(alert: Alert, obstacle: Option<&RecoveryObstacle>) -> Alert {
             (format!("another cluster may be running. {}", remedy.trim_end_matches('.')), None)
         }
         Some(RecoveryObstacle::UnreportingHosts(hosts)) => (
-            format!(
-                "first check that no other coordinator can be reached from {}",
-                format_names(hosts.iter().map(String::as_str).collect())
-            ),
+            format!("first check that no other coordinator can be reached from {}", format_names(hosts)),
             Some(format!("baton cluster recover --unreachable-agents {} --reason …", hosts.len())),
         ),
     };
@@ -31,14 +28,7 @@ fn advise_recovery(alert: Alert, obstacle: Option<&RecoveryObstacle>) -> Alert {
 }
 
 pub(super) fn cluster_alerts(cluster: &ClusterView) -> Vec<Alert> {
-    let alert = |key: &str, message: String| Alert {
-        key: format!("coordinators/{key}"),
-        grade: AlertSeverity::Critical,
-        group: None,
-        since: None,
-        says: message,
-        command: None,
-    };
+    let alert = |key: &str, message: String| Alert::for_coordinators(key, AlertSeverity::Critical, message);
     let (mut alerts, obstacle) = (Vec::new(), cluster.recovery_obstacle.as_ref());
     if let Some(reason) = &cluster.restore_pending {
         let message = format!("the restore from backup has not taken effect: {reason}");

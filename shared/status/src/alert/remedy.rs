@@ -88,7 +88,7 @@ pub(super) fn synchronous_command(group: &GroupView, arguments: &str) -> String 
     if let Some(run) = group.open_run.as_ref().filter(|run| run.kind != RunbookKind::Maintenance) {
         return run.id.show_command();
     }
-    match group.runbooks.iter().any(|runbook| runbook.name.as_str() == "synchronous") {
+    match group.runbook("synchronous").is_some() {
         true => format!("baton run {} synchronous{arguments}", group.name),
         false => status_command(group),
     }

@@ -33,7 +33,7 @@ pub(super) fn inspect_command(group: &GroupView, attempts: &RepairAttemptsView) 
 pub(super) fn failing_rejoin<'a>(group: &'a GroupView, member: &MemberName) -> Option<&'a RepairAttemptsView> {
     let mut attempts =
         group.repairs.iter().filter(|repair| repair.rejoins).filter_map(|repair| repair.attempts.get(member));
-    attempts.find(|own| own.failures > 0 && own.needs_operator()).filter(|_| !is_paused(group))
+    attempts.find(|own| own.failures > 0 && own.needs_operator()).filter(|_| !group.is_paused())
 }
 
 /// Whether a repair is expected to rejoin this detached member.
@@ -67,9 +67,5 @@ pub(super) fn will_rearm(group: &GroupView) -> bool {
 fn will_run(group: &GroupView, member: &MemberName, is_relevant: impl Fn(&&RepairView) -> bool) -> bool {
     let is_stuck = |repair: &RepairView| repair.attempts.get(member).is_some_and(RepairAttemptsView::needs_operator);
     let repairs = || group.repairs.iter().filter(&is_relevant);
-    !is_paused(group) && repairs().next().is_some() && !repairs().any(is_stuck)
-}
-
-fn is_paused(group: &GroupView) -> bool {
-    group.automatic.as_ref().is_some_and(|automatic| automatic.paused.is_some())
+    !group.is_paused() && repairs().next().is_some() && !repairs().any(is_stuck)
 }

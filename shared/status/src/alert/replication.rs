@@ -34,9 +34,7 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
     if group.replication.as_ref().is_some_and(|replication| replication.primary_outdated) {
         return vec![outdated_primary(group)];
     }
-    let is_primary_up = group.members.iter().any(|member| {
-        member.primary && member.replication.as_ref().is_some_and(|own| own.status.role == ReplicationRole::Primary)
-    });
+    let is_primary_up = group.primary_replication().is_some_and(|own| own.status.role == ReplicationRole::Primary);
     let unready = unready_standbys(group).filter(|(_, standby)| standby.problem != Some(StandbyProblem::NotSampled));
     let unready = unready.filter_map(|(member, standby)| {
         let message = format!("standby {} is {}: {}", member.name, label(standby)?, standby.status.reason);
@@ -121,8 +119,7 @@ fn unready_standbys(group: &GroupView) -> impl Iterator<Item = (&MemberView, &Me
 
 /// Detached and lost members count here too, because SQL Server keeps the log for them all the same.
 fn blocked_log_truncation(group: &GroupView) -> Option<Alert> {
-    let reason =
-        group.members.iter().find_map(|member| member.replication.as_ref()?.blocked_log_truncation.as_ref())?;
+    let reason = group.replication_statuses().find_map(|own| own.blocked_log_truncation.as_ref())?;
     let message = format!(
         "the transaction log on {} cannot be truncated: {reason}; a full log stops all writes (error 9002), so \
          resume or reconnect the replica, or remove it from the availability group",
@@ -139,7 +136,7 @@ fn consumers_ahead(group: &GroupView) -> Option<Alert> {
 
     let slots = Some(&group.replication.as_ref()?.consumers_ahead).filter(|slots| !slots.is_empty())?;
     // The group loses this runbook with its last permanent slot.
-    group.runbooks.iter().find(|runbook| runbook.name.as_str() == RUNBOOK)?;
+    group.runbook(RUNBOOK)?;
 
     let message = format!(
         "the logical consumer of slot {} may be ahead of the primary since a failover: it may have rows that were \
@@ -151,7 +148,7 @@ fn consumers_ahead(group: &GroupView) -> Option<Alert> {
 }
 
 fn archive_failure(group: &GroupView) -> Option<Alert> {
-    let reason = group.members.iter().find_map(|member| member.replication.as_ref()?.archive_failure.as_ref())?;
+    let reason = group.replication_statuses().find_map(|own| own.archive_failure.as_ref())?;
     let message = format!(
         "WAL of {} is not being archived: {reason}; see the PostgreSQL log. WAL accumulates meanwhile, and a move \
          leaves a gap in the archive if it exceeds wal_keep_size",
@@ -161,7 +158,7 @@ fn archive_failure(group: &GroupView) -> Option<Alert> {
 }
 
 fn recent_crashes(group: &GroupView) -> Option<Alert> {
-    let primary = group.members.iter().find(|member| member.primary)?.replication.as_ref()?;
+    let primary = group.primary_replication()?;
     let crashes = primary.status.recent_crashes?;
     let times = if crashes.count == 1 { "once".to_owned() } else { format!("{} times", crashes.count) };
 
@@ -175,7 +172,7 @@ fn recent_crashes(group: &GroupView) -> Option<Alert> {
 }
 
 fn shared_standby_name(group: &GroupView) -> Option<Alert> {
-    let name = group.members.iter().find_map(|member| member.replication.as_ref()?.shared_standby_names.first())?;
+    let name = group.replication_statuses().find_map(|own| own.shared_standby_names.first())?;
     let message = format!(
         "several servers replicate from {} as {name:?}, so that standby cannot count as synchronous; find them in \
          pg_stat_replication, and stop the copy or change its application_name",
@@ -203,7 +200,7 @@ fn asynchronous_fallback(group: &GroupView) -> Option<Alert> {
     if replication.required_acks > 0 || replication.configured_acks == 0 || replication.disabled {
         return None;
     }
-    let mut standbys = group.members.iter().filter_map(|member| member.replication.as_ref());
+    let mut standbys = group.replication_statuses();
     let problem = match standbys.any(|standby| standby.status.mode == Some(ReplicationMode::Synchronous)) {
         true => format!("Baton has not recorded the synchronous standbys of {} yet", group.primary),
         false => format!("replication from {} is asynchronous, but should be synchronous", group.primary),
@@ -214,15 +211,15 @@ fn asynchronous_fallback(group: &GroupView) -> Option<Alert> {
 }
 
 fn server_fallback(group: &GroupView) -> Option<Alert> {
-    let reason = group.members.iter().find_map(|member| member.replication.as_ref()?.asynchronous_fallback.as_ref())?;
+    let reason = group.replication_statuses().find_map(|own| own.asynchronous_fallback.as_ref())?;
     let message = format!("{} has fallen back to asynchronous replication: {reason}", group.primary);
     Some(Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_command(status_command(group)))
 }
 
 /// Returns an alert if a synchronous standby has restarted, and no repair will record that.
 fn restarted_standby(group: &GroupView) -> Option<Alert> {
-    let is_paused = group.automatic.as_ref().is_some_and(|automatic| automatic.paused.is_some());
-    let host = group.replication.as_ref()?.restarted.first().filter(|_| is_paused || group.repairs.is_empty())?;
+    let host =
+        group.replication.as_ref()?.restarted.first().filter(|_| group.is_paused() || group.repairs.is_empty())?;
     let message = format!(
         "synchronous standby {host} has restarted: until the set is updated, a failover without data loss requires \
          the primary's host to be reachable"
@@ -239,7 +236,7 @@ fn wrong_site(group: &GroupView) -> Option<Alert> {
 }
 
 fn unprotected_commits(group: &GroupView) -> Option<&str> {
-    group.members.iter().find_map(|member| Some(&*member.replication.as_ref()?.unprotected_commits.as_ref()?.reason))
+    group.replication_statuses().find_map(|own| Some(&*own.unprotected_commits.as_ref()?.reason))
 }
 
 /// Turning synchronous replication on needs a primary whose commits would wait, and a standby that replicates.

@@ -1,6 +1,6 @@
 //! Alerts about the verdict: clients cannot commit, or the next failure would miss the group's objective.
 
-use baton_model::{plan::RunbookKind, time::TimeSpan};
+use baton_model::time::TimeSpan;
 
 use super::{
     Alert, AlertSeverity,
@@ -57,7 +57,7 @@ fn works_on_drained_member(group: &GroupView) -> bool {
 /// Returns an alert for the smallest loss whose forecast contradicts the group's objective.
 pub(super) fn missed_objective(group: &GroupView) -> Option<Alert> {
     // Without a failover runbook the objective concerns only planned moves. At a single site, it cannot cover the site.
-    let can_fail_over = group.runbooks.iter().any(|runbook| runbook.transfers && runbook.kind == RunbookKind::Forced);
+    let can_fail_over = group.failover_runbook().is_some();
     let has_second_site = group.members.windows(2).any(|pair| pair[0].site != pair[1].site);
     let objective = group.objective.as_ref().filter(|_| can_fail_over && group.open_run.is_none())?;
     let is_covered = |forecast: &&LossForecast| forecast.loss != LossScope::Site || has_second_site;

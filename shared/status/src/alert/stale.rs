@@ -11,19 +11,13 @@ pub(super) fn with_quorum_alert(
 ) -> Vec<Alert> {
     let Some(stale) = stale else { return alerts };
     let has_failsafe = groups.iter().filter_map(|group| group.replication.as_ref()).any(|own| own.failsafe_mode);
-    let quorum = Alert {
-        key: "coordinators/quorum".to_owned(),
-        grade: AlertSeverity::Critical,
-        group: None,
-        since: Some(stale.as_of),
-        says: format!(
-            "STALE: {}. Without a quorum, no run or failover can start, and primaries with a lease stop when it \
-             expires{}. {}",
-            stale.describe(),
-            if has_failsafe { ", unless failsafe mode keeps them running" } else { "" },
-            stale.remedy()
-        ),
-        command: None,
-    };
+    let message = format!(
+        "STALE: {}. Without a quorum, no run or failover can start, and primaries with a lease stop when it \
+         expires{}. {}",
+        stale.describe(),
+        if has_failsafe { ", unless failsafe mode keeps them running" } else { "" },
+        stale.remedy()
+    );
+    let quorum = Alert::for_coordinators("quorum", AlertSeverity::Critical, message).with_since(Some(stale.as_of));
     [quorum].into_iter().chain(alerts.into_iter().map(|alert| alert.with_command(None))).collect()
 }

@@ -164,6 +164,23 @@ impl GroupView {
         self.refused_runs().find(|refused| refused.repair.is_none())
     }
 
+    /// Whether an operator has paused automatic failover and repairs.
+    pub fn is_paused(&self) -> bool {
+        self.automatic.as_ref().is_some_and(|automatic| automatic.paused.is_some())
+    }
+
+    pub fn primary_replication(&self) -> Option<&MemberReplicationStatus> {
+        self.members.iter().find(|member| member.primary)?.replication.as_ref()
+    }
+
+    pub fn replication_statuses(&self) -> impl Iterator<Item = &MemberReplicationStatus> {
+        self.members.iter().filter_map(|member| member.replication.as_ref())
+    }
+
+    pub fn runbook(&self, name: &str) -> Option<&RunbookView> {
+        self.runbooks.iter().find(|runbook| runbook.name.as_str() == name)
+    }
+
     /// The runbook that replaces a lost primary.
     pub fn failover_runbook(&self) -> Option<&RunbookView> {
         let failovers = self.runbooks.iter().filter(|runbook| runbook.transfers && runbook.kind == RunbookKind::Forced);
