@@ -92,9 +92,9 @@ fn standby_that_has_caught_up_unseen_is_judged_by_the_log_that_it_started_from()
 fn failover_after_power_cut_is_proven_by_restarted_standby() {
     let mut fixture = replicated("quorum", 0);
     sample(&mut fixture, Some("first"), position(120), Some(("a", 120)));
-    sample(&mut fixture, Some("second"), position(130), Some(("a", 130)));
+    sample(&mut fixture, Some("second"), position(150), Some(("a", 150)));
 
-    let restarted = json!({ "incarnation": "second", "position": position(130), "is_final": true });
+    let restarted = json!({ "incarnation": "second", "position": position(150), "is_final": true });
     fail_over(&mut fixture, &[("h2", Some(restarted)), ("h3", stopped(110))]);
     assert_eq!(fixture.primary().0, "db2");
 }
