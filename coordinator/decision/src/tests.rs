@@ -34,6 +34,7 @@ mod generated;
 mod leader;
 mod open_runs;
 mod repair_conditions;
+mod slots;
 
 const LOSS_TIME: Moment = Moment(10_000_000);
 /// Each member has the name of its host.
@@ -97,13 +98,14 @@ impl Setup {
         self.snapshot_with("")
     }
 
-    /// Appends `extra` to the group file.
+    /// Appends `extra` to the group file, which ends with its `vars`.
     fn snapshot_with(self, extra: &str) -> GroupSnapshot {
         let hosts = &SERVERS[..self.servers];
         let list = |line: fn(&str) -> String| String::from_iter(hosts.iter().map(|host| line(host)));
         let file = format!(
-            "group: orders\nuse: postgresql@{}\nprimary: a\nmembers:\n{}hosts:\n{}vars: {{ version: 15 }}\n\
-             automatic: {{ mode: {} }}\nreplication: {{ synchronous: {{ count: {} }} }}\n{extra}",
+            "group: orders\nuse: postgresql@{}\nprimary: a\nmembers:\n{}hosts:\n{}\
+             automatic: {{ mode: {} }}\nreplication: {{ synchronous: {{ count: {} }} }}\n\
+             vars:\n  version: 15\n{extra}",
             self.version,
             list(|host| format!("  {host}: {{ hosts: {{ database: {host} }} }}\n")),
             list(|host| format!("  {host}: {{ address: {host} }}\n")),

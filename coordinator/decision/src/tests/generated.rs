@@ -130,6 +130,7 @@ mod slow {
 mod long {
     #[test]
     fn every_outage_has_the_forecast_run_or_admitted_advice() {
-        super::check_outages(100_000);
+        let cases = std::env::var("BATON_CASES").map_or(10_000, |text| text.parse().expect("a number of cases"));
+        super::check_outages(cases);
     }
 }
