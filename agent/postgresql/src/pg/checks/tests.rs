@@ -186,6 +186,15 @@ async fn unchecked_subscription_counts_as_asynchronous() {
 }
 
 #[tokio::test]
+async fn sample_survives_a_lock_on_the_replication_origins() {
+    let server = RunningServer::start();
+    let (_, _, session) = server.connect().await;
+    session.batch("BEGIN; LOCK pg_replication_origin").await.expect("a lock");
+
+    assert_eq!(server.sample().await["role"], "primary");
+}
+
+#[tokio::test]
 async fn restarted_standby_reports_its_earlier_end_unless_its_wal_is_older() {
     let server = RunningServer::start();
     let ends = async || CommitEvidence::of(&server.sample().await).durable_log.expect("a durable log").ends;

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use baton_model::outcome::Fault;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
+use tokio_postgres::error::SqlState;
 
 use super::ConnectedServer;
 use crate::{postgres::PgSession, postmaster::LocalPgServer};
@@ -31,7 +32,14 @@ static LAST_FAILURES: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::n
 /// Returns the newest subscription's OID without reading `pg_subscription`. `DROP SUBSCRIPTION` locks that even while
 /// its commit waits for a lost standby, so the vital state cannot depend on it.
 pub async fn find_newest_subscription(session: &PgSession) -> Result<Option<i64>, Fault> {
-    Ok(session.row(NEWEST_QUERY, &[]).await?.get(0))
+    session.batch("SET lock_timeout = '200ms'").await?;
+    let newest = match session.row(NEWEST_QUERY, &[]).await {
+        // `VACUUM FULL` holds such a lock in the same way. No subscription can be created meanwhile.
+        Err(error) if error.state() == Some(&SqlState::LOCK_NOT_AVAILABLE) => None,
+        row => row?.get(0),
+    };
+    session.batch("RESET lock_timeout").await?;
+    Ok(newest)
 }
 
 /// The subscriptions that have `synchronous_commit = off`.
