@@ -42,6 +42,9 @@ pub use commit_monitor::CommitMonitor;
 pub use discover::discover_servers;
 pub use heartbeat::write_heartbeat;
 pub use readable::check_readable;
-pub use replica::unmanaged::{open_for_writes, release_server};
+pub use replica::{
+    durable_log::WalEndRecorder,
+    unmanaged::{open_for_writes, release_server},
+};
 pub use server::reserved_session::SessionReservation;
 pub use stop::kill;

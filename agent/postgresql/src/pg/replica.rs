@@ -24,7 +24,7 @@ use crate::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, switch_points, 
 mod catch_up;
 mod check_upstream;
 mod closed_standby;
-mod durable_log;
+pub(super) mod durable_log;
 mod promote;
 pub(super) mod quorum;
 mod resume_replication;

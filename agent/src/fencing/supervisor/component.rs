@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use baton_agent_postgresql::pg::CommitMonitor;
+use baton_agent_postgresql::pg::{CommitMonitor, WalEndRecorder};
 use baton_model::{
     action::Action,
     assignment::{AssignedComponent, ComponentHealth},
@@ -63,6 +63,8 @@ pub(super) struct ComponentSupervisor {
     health_counter: ProbeFailureCounter,
     /// Runs while this host's PostgreSQL server is the primary.
     commit_monitor: Option<CommitMonitor>,
+    /// Runs while it must not be.
+    wal_end_recorder: Option<WalEndRecorder>,
     unverified_stop: Option<UnverifiedComponentStop>,
     /// When the pending stop became required. Cleared once the component is seen stopped.
     stop_required_since_ms: Option<u64>,
@@ -128,6 +130,7 @@ impl ComponentSupervisor {
             probe,
             health_counter: count,
             commit_monitor: None,
+            wal_end_recorder: None,
             unverified_stop: None,
             stop_required_since_ms: None,
             probe_disagrees: false,
@@ -195,6 +198,7 @@ impl ComponentSupervisor {
     /// Probes the component on the primary's host. A PostgreSQL server passes the ordinary probe if it is read-only or
     /// its commits hang, so this checks for both.
     async fn probe_as_primary(&mut self) -> ProbeResult {
+        self.wal_end_recorder = None;
         let probe_result = self.probe_with_evidence().await;
         let is_running = self.watched.exclusive && matches!(probe_result, ProbeResult::Healthy(_));
         let is_withdrawn =
@@ -278,6 +282,10 @@ impl ComponentSupervisor {
         (self.health_counter, self.preflight) =
             (ProbeFailureCounter::new(self.watched.checks), StopPreflightCache::default());
         self.commit_monitor = None;
+        if self.wal_end_recorder.is_none() && self.performer.host.simulator.is_none() {
+            let server = server_of(&self.watched);
+            self.wal_end_recorder = server.map(|server| WalEndRecorder::start(server, self.performer.clone()));
+        }
         let now_ms = self.host_state.now_ms();
         let since_ms = *self.stop_required_since_ms.get_or_insert(now_ms);
         let action = self.prepare_stop_action().await;

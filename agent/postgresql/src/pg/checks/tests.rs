@@ -14,7 +14,7 @@ use baton_test_kit::{postgresql::PostgresDataDirectory, repository};
 use serde_json::{Value, json};
 
 use super::{CheckMethod::Find, *};
-use crate::pg::server::find_and_inspect;
+use crate::pg::{replica::durable_log::note_wal_end, server::find_and_inspect};
 
 const PAGE: &str = "docs/reference/checks.md";
 
@@ -197,10 +197,16 @@ async fn sample_survives_a_lock_on_the_replication_origins() {
 #[tokio::test]
 async fn restarted_standby_reports_its_earlier_end_unless_its_wal_is_older() {
     let server = RunningServer::start();
-    let ends = async || CommitEvidence::of(&server.sample().await).durable_log.expect("a durable log").ends;
+    let sampled_ends = async || CommitEvidence::of(&server.sample().await).durable_log.expect("a durable log").ends;
+    let ends = async || {
+        let location: PgServer = serde_json::from_value(server.location()).expect("a server");
+        note_wal_end(&location, &server.fixture.sample_context(Duration::from_secs(30))).await.expect("a note");
+        sampled_ends().await
+    };
     let notes = server.directory.path.join("pg_wal/baton.received");
     fs::write(server.directory.path.join("standby.signal"), "").expect("written");
     server.restart_with("");
+    assert_eq!((sampled_ends().await, notes.exists()), (Vec::new(), false), "a sample changes nothing");
     let (first, snapshot) = (ends().await, fs::read(&notes).expect("notes"));
 
     server.restart_with("restore_command = 'cp -p pg_wal/%f %p'");

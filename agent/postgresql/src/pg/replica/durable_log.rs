@@ -1,44 +1,82 @@
 //! Keeps the evidence that a standby still has the WAL that it confirmed before a restart.
 //!
-//! A sample notes the end of the WAL in a file beside it, and reports only what that file says. A backup or an older
+//! The agent notes the end of the WAL in a file beside it, and a sample reports what that file says. A backup or an older
 //! snapshot lacks the last note, however much WAL the server has fetched since its start.
 
 use std::{
-    collections::BTreeMap,
+    convert::Infallible,
     fs, io,
-    path::PathBuf,
-    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
-use baton_agent_host::system::{
-    blocking::{BlockingCallHandle, run_blocking_call},
-    file_identity,
+use baton_agent_host::{action::ActionContext, runner::ActionRunner, system::file_identity};
+use baton_model::{
+    action::pg::PgServer,
+    database::{DurableLog, DurableLogEnd, replayable_end},
+    outcome::Fault,
 };
-use baton_model::database::{DurableLog, DurableLogEnd};
-use parking_lot::Mutex;
+use tokio::{task::spawn_blocking, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::postmaster::LocalPgServer;
+use super::{read_incarnation, replay_position};
+use crate::{
+    pg::server::{find_and_inspect_postmaster, open_session, state::read_standby_state},
+    postmaster::{LocalPgServer, Lsn},
+};
 
 /// In `pg_wal`, because that may be a volume of its own, and backups leave it out.
 const ENDS_FILE: &str = "pg_wal/baton.received";
 /// The agent may see this many incarnations before the coordinators get a sample again.
 const INCARNATIONS_MAX: usize = 4;
-const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+const NOTE_INTERVAL: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// By data directory. Samples may overlap, and an older end must not replace one that has been reported.
-static WRITE_LOCKS: Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+/// Notes the end of a standby's WAL until it is dropped.
+pub struct WalEndRecorder {
+    _task: AbortOnDropHandle<Infallible>,
+}
 
-/// Notes `own`, and returns the log as the disk has it. A slow disk must not hold up the sample, so the earlier notes
-/// then stand.
-pub(super) async fn note_end(server: &LocalPgServer, own: DurableLogEnd) -> io::Result<DurableLog> {
+impl WalEndRecorder {
+    pub fn start(server: PgServer, runner: ActionRunner) -> Self {
+        let task = tokio::spawn(async move {
+            loop {
+                let is_allowed = runner.policy.load().check_postgres(server.name()).is_ok();
+                if is_allowed && let Err(fault) = note_wal_end(&server, &runner.context(QUERY_TIMEOUT)).await {
+                    tracing::debug!(%fault, "cannot note the end of the standby's WAL");
+                }
+                sleep(NOTE_INTERVAL).await;
+            }
+        });
+        Self { _task: AbortOnDropHandle::new(task) }
+    }
+}
+
+pub(in crate::pg) async fn note_wal_end(location: &PgServer, context: &ActionContext) -> Result<(), Fault> {
+    let (server, status) = find_and_inspect_postmaster(location, context).await?;
+    if !status.is_running_standby() {
+        return Ok(());
+    }
+    let standby = read_standby_state(&open_session(&server, &status, context).await?).await?;
+    let Some(incarnation) = read_incarnation(&server, &status)? else { return Ok(()) };
+    let end = replay_position(&server, &status, Lsn(replayable_end(standby.received.0)).max(standby.replayed));
+
     let copy = server.clone();
-    let ends = match run_blocking_call(WRITE_TIMEOUT, move |call| write_ends(&copy, own, call)).await {
-        Ok(Ok(ends)) => ends,
-        Ok(Err(error)) if error.kind() != io::ErrorKind::TimedOut => return Err(error),
-        _ => read_ends(server),
-    };
-    Ok(DurableLog { identity: data_identity(server)?, ends })
+    let written = spawn_blocking(move || write_end(&copy, DurableLogEnd { incarnation, end })).await;
+    written.map_err(io::Error::other).flatten().map_err(|error| server.file_access_fault(&error))
+}
+
+fn write_end(server: &LocalPgServer, own: DurableLogEnd) -> io::Result<()> {
+    let (path, mut ends) = (server.data.join(ENDS_FILE), read_ends(server));
+    // The coordinators may have recorded the end that is there, so it must never move back.
+    if ends.iter().any(|noted| noted.incarnation == own.incarnation && noted.end.has_reached(&own.end)) {
+        return Ok(());
+    }
+
+    ends.retain(|noted| noted.incarnation != own.incarnation);
+    ends.insert(0, own);
+    ends.truncate(INCARNATIONS_MAX);
+    // A note that stands still would vouch for every later snapshot.
+    server.write_file(&path, &serde_json::to_vec(&ends)?).or_else(|error| fs::remove_file(&path).and(Err(error)))
 }
 
 /// Without a readable file, the coordinators do not rely on the server after a restart.
@@ -47,28 +85,11 @@ fn read_ends(server: &LocalPgServer) -> Vec<DurableLogEnd> {
     serde_json::from_slice(&bytes).unwrap_or_default()
 }
 
-fn write_ends(server: &LocalPgServer, own: DurableLogEnd, call: &BlockingCallHandle) -> io::Result<Vec<DurableLogEnd>> {
-    let path = server.data.join(ENDS_FILE);
-    // Unlike `call.write`, this lets the sample go on without it. The file is replaced atomically.
-    call.enter(&path)?;
-    let lock = WRITE_LOCKS.lock().entry(server.data.clone()).or_default().clone();
-    let _guard = lock.lock();
-
-    let mut ends = read_ends(server);
-    if ends.iter().any(|noted| noted.incarnation == own.incarnation && noted.end.has_reached(&own.end)) {
-        return Ok(ends);
-    }
-    ends.retain(|noted| noted.incarnation != own.incarnation);
-    ends.insert(0, own);
-    ends.truncate(INCARNATIONS_MAX);
-    server.write_file(&path, &serde_json::to_vec(&ends)?)?;
-    Ok(ends)
-}
-
-/// Identifies this copy of the data. PostgreSQL overwrites `pg_control` in place, and a restore recreates it. A new file
-/// may reuse the inode, so its creation time is added where the file system records one.
-fn data_identity(server: &LocalPgServer) -> io::Result<String> {
-    let control = fs::metadata(server.data.join("global/pg_control"))?;
+/// PostgreSQL overwrites `pg_control` in place, and a restore recreates it, so it identifies this copy of the data. A
+/// new file may reuse the inode, so its creation time is added where the file system records one.
+pub(super) fn read(server: &LocalPgServer) -> Option<DurableLog> {
+    let control = fs::metadata(server.data.join("global/pg_control")).ok()?;
     let created = control.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    Ok(format!("{}/{}", file_identity::of(&control), created.unwrap_or_default().as_nanos()))
+    let identity = format!("{}/{}", file_identity::of(&control), created.unwrap_or_default().as_nanos());
+    Some(DurableLog { identity, ends: read_ends(server) })
 }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use baton_agent_host::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 use baton_model::{
     action::replica::ReplicaStatusParams,
-    database::{DurableLogEnd, PgServerRole, PgServerState, replayable_end},
+    database::{PgServerRole, PgServerState},
     outcome::{DryRunObservation, Fault},
     replication::ReplicaState,
 };
@@ -21,7 +21,7 @@ use crate::{
         state::{ServerReplication, collect_state},
     },
     postgres::PgSession,
-    postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
+    postmaster::{LocalPgServer, LocalPgServerStatus},
 };
 
 /// The first version in which a reload applies `restore_command`.
@@ -47,13 +47,9 @@ fn is_private(status: &LocalPgServerStatus) -> bool {
     arguments.any(|argument| argument.ends_with("listen_addresses="))
 }
 
-async fn read_status(
-    params: &ReplicaStatusParams,
-    context: &ActionContext,
-    is_sample: bool,
-) -> Result<ActionSuccess, Fault> {
+async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
     let (server, status) = find_and_inspect_postmaster(&params.server, context).await?;
-    let (mut data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
+    let (data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
     // A failover changes this standby's settings by a reload, so it must not rely on the standby.
     if let Some(error) = data.config_error.as_ref().filter(|_| data.role == PgServerRole::Standby) {
         let message = format!("{} cannot reload its configuration: {error}. Correct the file", server.name);
@@ -67,21 +63,8 @@ async fn read_status(
         return Err(Fault::new(btn::PG_UNEXPECTED_STATE, message, ""));
     }
     let own_position = |lsn| position(&status, server.timeline(&status.control), lsn);
-    let incarnation = read_incarnation(&server, &status)?;
-    if let ServerReplication::Standby { standby, has_fsync: true, .. } = &replication
-        && let Some(incarnation) = incarnation.clone().filter(|_| is_sample)
-    {
-        let end = replay_position(&server, &status, Lsn(replayable_end(standby.received.0)).max(standby.replayed));
-        match durable_log::note_end(&server, DurableLogEnd { incarnation, end }).await {
-            Ok(log) => data.durable_log = Some(log),
-            Err(error) => {
-                // The message names a temporary file, and each new text would be written to the Raft log.
-                tracing::debug!(%error, server = server.name, "cannot note the end of the WAL");
-                let reason = "the agent cannot write to pg_wal".to_owned();
-                data.not_checked.insert("that its WAL survives a restart".to_owned(), reason);
-            }
-        }
-    }
+    let is_durable = matches!(replication, ServerReplication::Standby { has_fsync: true, .. });
+    let durable_log = is_durable.then(|| durable_log::read(&server)).flatten();
     let state = match replication {
         ServerReplication::Down => {
             ReplicaState { position: shutdown_position(&server, &status, context).await?, ..Default::default() }
@@ -112,20 +95,20 @@ async fn read_status(
         }
     };
     let would_not_start = data.start_error.is_some();
-    let state = ReplicaState { incarnation, would_not_start, ..state };
+    let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, would_not_start, ..state };
     let starts_without_recovery = state.incarnation.is_none() && state.position.is_some();
     let forked_from = state.is_primary.then(|| fork_position(&server, &status)).flatten();
-    let data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, ..data };
+    let data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, durable_log, ..data };
     Ok(ActionSuccess::unchanged(summary + &warnings, json!(data)))
 }
 
 #[async_trait]
 impl HostAction<PostgreSql> for ReplicaStatusParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        Ok(DryRunObservation::InPlace { note: read_status(self, context, false).await?.summary })
+        Ok(DryRunObservation::InPlace { note: read_status(self, context).await?.summary })
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        Ok(read_status(self, context, context.task().is_none()).await?)
+        Ok(read_status(self, context).await?)
     }
 }
