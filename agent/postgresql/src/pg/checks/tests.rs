@@ -14,7 +14,10 @@ use baton_test_kit::{postgresql::PostgresDataDirectory, repository};
 use serde_json::{Value, json};
 
 use super::{CheckMethod::Find, *};
-use crate::pg::{replica::durable_log::note_wal_end, server::find_and_inspect};
+use crate::pg::{
+    replica::durable_log::{forget_last_note, note_wal_end},
+    server::find_and_inspect,
+};
 
 const PAGE: &str = "docs/reference/checks.md";
 
@@ -189,9 +192,12 @@ async fn unchecked_subscription_counts_as_asynchronous() {
 async fn sample_survives_a_lock_on_the_replication_origins() {
     let server = RunningServer::start();
     let (_, _, session) = server.connect().await;
-    session.batch("BEGIN; LOCK pg_replication_origin").await.expect("a lock");
 
-    assert_eq!(server.sample().await["role"], "primary");
+    for (catalog, is_unknown) in [("pg_replication_origin", false), ("pg_subscription", true)] {
+        session.batch(&format!("BEGIN; LOCK {catalog}")).await.expect("a lock");
+        let found = CommitEvidence::of(&server.sample().await).asynchronous_subscription;
+        assert_eq!(found.is_some(), is_unknown, "{catalog} is locked too: {found:?}");
+    }
 }
 
 #[tokio::test]
@@ -212,6 +218,8 @@ async fn restarted_standby_reports_its_earlier_end_unless_its_wal_is_older() {
     server.restart_with("restore_command = 'cp -p pg_wal/%f %p'");
     let second = ends().await;
     assert_eq!(second[1..], first);
+    forget_last_note(&server.directory.path);
+    assert_eq!(sampled_ends().await, first, "a note that is no longer renewed proves nothing");
 
     fs::write(&notes, snapshot).expect("written");
     server.restart_with("");

@@ -4,9 +4,11 @@
 //! snapshot lacks the last note, however much WAL the server has fetched since its start.
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     fs, io,
-    time::{Duration, UNIX_EPOCH},
+    path::PathBuf,
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use baton_agent_host::{action::ActionContext, runner::ActionRunner, system::file_identity};
@@ -15,6 +17,7 @@ use baton_model::{
     database::{DurableLog, DurableLogEnd, replayable_end},
     outcome::Fault,
 };
+use parking_lot::Mutex;
 use tokio::{task::spawn_blocking, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -30,6 +33,11 @@ const ENDS_FILE: &str = "pg_wal/baton.received";
 const INCARNATIONS_MAX: usize = 4;
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A note that stands still would vouch for every later snapshot, so it counts only for this long.
+const NOTE_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// By data directory: when the note was last known to be current.
+static LAST_NOTED: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
 
 /// Notes the end of a standby's WAL until it is dropped.
 pub struct WalEndRecorder {
@@ -56,13 +64,16 @@ pub(in crate::pg) async fn note_wal_end(location: &PgServer, context: &ActionCon
     if !status.is_running_standby() {
         return Ok(());
     }
+    let began = Instant::now();
     let standby = read_standby_state(&open_session(&server, &status, context).await?).await?;
     let Some(incarnation) = read_incarnation(&server, &status)? else { return Ok(()) };
     let end = replay_position(&server, &status, Lsn(replayable_end(standby.received.0)).max(standby.replayed));
 
     let copy = server.clone();
     let written = spawn_blocking(move || write_end(&copy, DurableLogEnd { incarnation, end })).await;
-    written.map_err(io::Error::other).flatten().map_err(|error| server.file_access_fault(&error))
+    written.map_err(io::Error::other).flatten().map_err(|error| server.file_access_fault(&error))?;
+    LAST_NOTED.lock().insert(server.data, began);
+    Ok(())
 }
 
 fn write_end(server: &LocalPgServer, own: DurableLogEnd) -> io::Result<()> {
@@ -75,8 +86,7 @@ fn write_end(server: &LocalPgServer, own: DurableLogEnd) -> io::Result<()> {
     ends.retain(|noted| noted.incarnation != own.incarnation);
     ends.insert(0, own);
     ends.truncate(INCARNATIONS_MAX);
-    // A note that stands still would vouch for every later snapshot.
-    server.write_file(&path, &serde_json::to_vec(&ends)?).or_else(|error| fs::remove_file(&path).and(Err(error)))
+    server.write_file(&path, &serde_json::to_vec(&ends)?)
 }
 
 /// Without a readable file, the coordinators do not rely on the server after a restart.
@@ -87,9 +97,18 @@ fn read_ends(server: &LocalPgServer) -> Vec<DurableLogEnd> {
 
 /// PostgreSQL overwrites `pg_control` in place, and a restore recreates it, so it identifies this copy of the data. A
 /// new file may reuse the inode, so its creation time is added where the file system records one.
-pub(super) fn read(server: &LocalPgServer) -> Option<DurableLog> {
+pub(super) fn read(server: &LocalPgServer, incarnation: &str) -> Option<DurableLog> {
     let control = fs::metadata(server.data.join("global/pg_control")).ok()?;
     let created = control.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let identity = format!("{}/{}", file_identity::of(&control), created.unwrap_or_default().as_nanos());
-    Some(DurableLog { identity, ends: read_ends(server) })
+
+    let is_current = LAST_NOTED.lock().get(&server.data).is_some_and(|noted| noted.elapsed() <= NOTE_AGE_MAX);
+    let mut ends = read_ends(server);
+    ends.retain(|noted| is_current || noted.incarnation != incarnation);
+    Some(DurableLog { identity, ends })
+}
+
+#[cfg(all(test, unix))]
+pub(in crate::pg) fn forget_last_note(data: &std::path::Path) {
+    LAST_NOTED.lock().remove(data);
 }

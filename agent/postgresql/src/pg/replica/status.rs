@@ -64,7 +64,8 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
     }
     let own_position = |lsn| position(&status, server.timeline(&status.control), lsn);
     let is_durable = matches!(replication, ServerReplication::Standby { has_fsync: true, .. });
-    let durable_log = is_durable.then(|| durable_log::read(&server)).flatten();
+    let durable_log =
+        server.incarnation(&status).filter(|_| is_durable).and_then(|own| durable_log::read(&server, &own));
     let state = match replication {
         ServerReplication::Down => {
             ReplicaState { position: shutdown_position(&server, &status, context).await?, ..Default::default() }

@@ -34,8 +34,8 @@ static LAST_FAILURES: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::n
 pub async fn find_newest_subscription(session: &PgSession) -> Result<Option<i64>, Fault> {
     session.batch("SET lock_timeout = '200ms'").await?;
     let newest = match session.row(NEWEST_QUERY, &[]).await {
-        // `VACUUM FULL` holds such a lock in the same way. No subscription can be created meanwhile.
-        Err(error) if error.state() == Some(&SqlState::LOCK_NOT_AVAILABLE) => None,
+        // `VACUUM FULL` holds such a lock in the same way. Any OID is then possible, until the check has run.
+        Err(error) if error.state() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Some(u32::MAX.into()),
         row => row?.get(0),
     };
     session.batch("RESET lock_timeout").await?;
