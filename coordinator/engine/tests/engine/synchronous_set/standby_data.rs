@@ -71,7 +71,7 @@ fn restarted_standby_that_may_have_lost_commits_cannot_earn_trust_later() {
 }
 
 #[test]
-fn standby_that_has_caught_up_unseen_is_judged_by_the_log_that_it_started_from() {
+fn caught_up_standby_is_trusted_only_with_its_earlier_log() {
     for (case, earlier, expected) in [
         ("restarted", vec![("first", 150)], "last"),
         ("restarted twice", vec![("second", 155), ("first", 152)], "last"),
