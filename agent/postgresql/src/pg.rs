@@ -35,6 +35,8 @@ mod state;
 mod stop;
 mod sync_slots;
 mod synchronous;
+#[cfg(all(test, unix))]
+mod test_server;
 
 pub use client_gate::ClientGate;
 pub use commit_check::{CommitTester, TestCommit};

@@ -224,9 +224,12 @@ impl PgSession {
         self.with_limits(Box::pin(self.client.prepare(sql))).await
     }
 
-    /// The rows of a query.
+    /// The rows of a query. Without parameters, it is not prepared first, which saves two of three round trips.
     pub async fn rows(&self, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, PgError> {
-        self.with_limits(Box::pin(self.client.query(sql, params))).await
+        match params {
+            [] => self.with_limits(Box::pin(self.client.query_typed(sql, &[]))).await,
+            _ => self.with_limits(Box::pin(self.client.query(sql, params))).await,
+        }
     }
 
     /// The rows of a prepared query.
@@ -236,7 +239,10 @@ impl PgSession {
 
     /// The only row of a query.
     pub async fn row(&self, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Row, PgError> {
-        self.with_limits(Box::pin(self.client.query_one(sql, params))).await
+        match params {
+            [] => self.with_limits(Box::pin(self.client.query_typed_one(sql, &[]))).await,
+            _ => self.with_limits(Box::pin(self.client.query_one(sql, params))).await,
+        }
     }
 
     /// Streams rows, for results that may not fit in memory.

@@ -22,6 +22,7 @@ use baton_model::{database::PgServerRole, outcome::Fault};
 use super::postgres::PgSocketLogin;
 
 mod abandoned_timelines;
+mod catalog_lock;
 mod control;
 pub mod damaged;
 mod file_modes;
@@ -107,6 +108,8 @@ pub struct LocalPgServerStatus {
     /// Whether processes remain, and all of them have been killed. They can acknowledge no commit, but a write that
     /// they began may still reach the WAL.
     pub is_killed: bool,
+    /// Whether the last sample found that [a lock on a system catalog](catalog_lock) blocks queries.
+    pub is_locked: bool,
     /// Whether `standby.signal` exists.
     pub has_standby_signal: bool,
     /// The pid and start time of the postmaster that was asked to promote, as read from [`PROMOTION_MARKER_FILE`].
@@ -200,18 +203,20 @@ impl LocalPgServerStatus {
         self.lock.status == "ready" && self.postmaster().is_some()
     }
 
-    /// Whether the server is a standby that accepts connections.
+    /// Whether the server is a standby that can be queried.
     pub fn is_running_standby(&self) -> bool {
-        self.mode() == PgServerMode::ReadOnly && self.accepts_connections()
+        self.mode() == PgServerMode::ReadOnly && self.accepts_connections() && !self.is_locked
     }
 
-    /// Whether the server is in recovery as a standby, and does not accept connections yet.
+    /// Whether the server is in recovery as a standby, and cannot be queried until it replays more WAL.
     pub fn is_closed_standby(&self) -> bool {
-        self.is_starting() && self.control.state == PgControlState::InRecovery && self.child("startup").is_some()
+        (self.is_starting() || self.is_locked)
+            && self.control.state == PgControlState::InRecovery
+            && self.child("startup").is_some()
     }
 
     /// Finds an auxiliary process by its title, which is `postgres: [CLUSTER: ]NAME [ACTIVITY]`. A client could have
-    /// that title too, so use this only while the server accepts no connections.
+    /// that title too, so use this only while the server cannot be queried.
     pub fn child(&self, name: &str) -> Option<&ProcessInfo> {
         let is_named = |part: &str| part.split_whitespace().next() == Some(name);
         self.processes.iter().find(|process| process.command_line().rsplit(": ").next().is_some_and(is_named))
@@ -289,6 +294,7 @@ impl LocalPgServerStatus {
             _ if self.is_single_user_mode() => "running in single-user mode".to_owned(),
             _ if self.is_promotion_requested() && !self.accepts_writes() => "promotion in progress".to_owned(),
             (_, number) if self.postmaster().is_none() => format!("{number} processes running without a postmaster"),
+            (PgServerMode::ReadOnly, _) if self.is_locked => "running as a standby with a locked catalog".to_owned(),
             (PgServerMode::ReadOnly, _) => "running as a read-only standby".to_owned(),
             (PgServerMode::Writable, _) => "running as a primary".to_owned(),
         };
@@ -309,6 +315,11 @@ impl LocalPgServer {
     /// this, because reading the processes of 500 sessions takes 30 ms.
     pub async fn inspect_postmaster(&self, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
         self.inspect_with(ProcessListing::Postmaster, io_timeout).await
+    }
+
+    /// Reads one of the server's processes again.
+    pub async fn inspect_process(&self, pid: i32) -> Result<Option<ProcessInfo>, Fault> {
+        Ok(processes::find_by_working_directory(&self.data, &SERVER_PROGRAM_NAMES, Some(pid)).await?.pop())
     }
 
     async fn inspect_with(&self, listing: ProcessListing, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
@@ -353,7 +364,16 @@ impl LocalPgServer {
             processes = list(None).await?;
         }
         let is_killed = !processes.is_empty() && processes.iter().all(ProcessInfo::is_killed);
-        Ok(LocalPgServerStatus { control, processes, is_killed, has_standby_signal: is_marked, promoted, lock })
+        let is_locked = lock.status == "ready" && self.catalog_locked_since().is_some();
+        Ok(LocalPgServerStatus {
+            control,
+            processes,
+            is_killed,
+            is_locked,
+            has_standby_signal: is_marked,
+            promoted,
+            lock,
+        })
     }
 
     /// Reads only `pg_control`, which shows when a promotion is complete. Cheaper than a full snapshot, for polling.
@@ -504,6 +524,7 @@ impl LocalPgServer {
             user: self.owner.clone(),
             uid: self.uid,
             postmaster: snapshot.postmaster().cloned(),
+            lock_timeout: None,
         })
     }
 

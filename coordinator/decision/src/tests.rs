@@ -82,6 +82,8 @@ enum Server {
     /// It runs, but may have lost WAL.
     Restarted,
     Paused,
+    /// Its agent is connected, but its samples fail.
+    Silent,
     Down,
     HostLost,
 }
@@ -165,7 +167,7 @@ fn observe(base: &GroupSnapshot, servers: &[Server]) -> GroupSnapshot {
             Server::Impaired => json!({ "role": "standby", "state": "replicating", "assessment": "not_ready" }),
             Server::Paused => json!({ "role": "standby", "state": "paused", "problem": "paused" }),
             Server::Down => json!({ "role": "down", "problem": "down" }),
-            Server::HostLost => json!({ "problem": "no_answer" }),
+            Server::Silent | Server::HostLost => json!({ "problem": "no_answer" }),
         };
         (status["sample"], status["host"]) = (json!("replication"), json!(text));
         if let Server::Running(lag) = server {

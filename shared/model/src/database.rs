@@ -36,7 +36,6 @@ pub use expressions::output_scope;
 pub use postgresql::{
     PostgreSql,
     crashes::PgCrashHistory,
-    replayable_end,
     state::{AsynchronousOverride, LogicalDecoding, PgServerRole, PgServerState, ReplicationSlot, WalSender},
     stored_proof::{has_stored_proof, void_contradicted_proof, void_proof, voided_proof_time},
 };

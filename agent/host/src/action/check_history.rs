@@ -39,14 +39,18 @@ impl<T> CheckHistory<T> {
             return;
         }
 
-        match timeout(limit, attempt).await {
-            Ok(Ok(result)) => *self = Self { result: Some(result), ..Self::default() },
-            Ok(Err(fault)) => self.record_failure(fault.message.trim_end_matches('.')),
+        let has_hung = match timeout(limit, attempt).await {
+            Ok(Ok(result)) => return *self = Self { result: Some(result), ..Self::default() },
+            Ok(Err(fault)) => {
+                self.record_failure(fault.message.trim_end_matches('.'));
+                fault.code == btn::SQL_BLOCKED
+            }
             Err(_) => {
                 self.record_failure("it timed out");
-                self.paused_until = Some(Instant::now() + PAUSE_MAX.min(PAUSE_AFTER_HANG * self.failures));
+                true
             }
-        }
+        };
+        self.paused_until = has_hung.then(|| Instant::now() + PAUSE_MAX.min(PAUSE_AFTER_HANG * self.failures));
     }
 
     fn record_failure(&mut self, reason: &str) {

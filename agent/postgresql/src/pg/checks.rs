@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(super) use self::table::CHECKS;
-use super::server::{ConnectedServer, open_session};
+use super::server::{ConnectedServer, open_monitoring_session};
 use crate::{
     postgres::PgSession,
     postmaster::{LocalPgServer, LocalPgServerStatus},
@@ -111,6 +111,24 @@ impl Check {
     }
 }
 
+fn identify_start(status: &LocalPgServerStatus, is_primary: bool) -> Option<(i32, u64, bool)> {
+    status.postmaster().map(|own| (own.pid, own.started_ticks, is_primary))
+}
+
+fn known_checks(
+    server: &LocalPgServer,
+    identity: Option<(i32, u64, bool)>,
+) -> BTreeMap<&'static str, CheckHistory<CheckResult>> {
+    let histories = HISTORIES.lock();
+    histories.get(&server.data).filter(|own| own.identity == identity).map(|own| own.checks.clone()).unwrap_or_default()
+}
+
+/// Adds the last findings of a server that cannot be queried.
+pub(super) fn recall_checks(server: &LocalPgServer, status: &LocalPgServerStatus, state: &mut PgServerState) {
+    let known = known_checks(server, identify_start(status, state.role == PgServerRole::Primary));
+    CHECKS.iter().filter_map(|check| known.get(check.subject)?.result.as_ref()).for_each(|result| result(state));
+}
+
 /// Adds the findings of those `checks` that apply to a running server. `state` has its vital state.
 pub(super) async fn run_checks(
     checks: &[Check],
@@ -121,9 +139,8 @@ pub(super) async fn run_checks(
     state: &mut PgServerState,
 ) {
     let is_primary = state.role == PgServerRole::Primary;
-    let identity = status.postmaster().map(|own| (own.pid, own.started_ticks, is_primary));
-    let known = HISTORIES.lock().get(&server.data).filter(|own| own.identity == identity).map(|own| own.checks.clone());
-    let mut known = known.unwrap_or_default();
+    let identity = identify_start(status, is_primary);
+    let mut known = known_checks(server, identity);
     let end = Instant::now() + ALL_CHECKS_TIMEOUT.min(context.time_left() / 2);
     let mut session = Some(session);
 
@@ -134,7 +151,7 @@ pub(super) async fn run_checks(
             // A session is reused only after a success, because a query may still hang in it.
             let own = match session.take() {
                 Some(own) => own,
-                None => open_session(server, status, context).await?,
+                None => open_monitoring_session(server, status, context).await?,
             };
             let result = check.run(effect, CheckedServer { server, status, session: &own, context }, state).await?;
             session = Some(own);
@@ -166,4 +183,9 @@ pub(super) async fn find_promotion_obstacles(
         }
     }
     Ok(obstacles)
+}
+
+#[cfg(all(test, unix))]
+pub(super) fn forget_checks(data: &std::path::Path) {
+    HISTORIES.lock().remove(data);
 }

@@ -11,7 +11,10 @@ use tokio::time::Instant;
 use super::{
     heartbeat::commit_heartbeat,
     replica::quorum::read_setting,
-    server::{FALLBACK_DATABASE, find_and_inspect_postmaster, log_in, reserved_session::SessionReservation},
+    server::{
+        FALLBACK_DATABASE, catalog_lock::LOCK_TIMEOUT, find_and_inspect_postmaster, log_in,
+        reserved_session::SessionReservation,
+    },
 };
 use crate::{
     postgres::{PgSession, PgSocketLogin},
@@ -50,8 +53,8 @@ impl CommitTester {
         runner.policy.load().check_postgres(server.name())?;
         let context = runner.context(timeout);
         let (server, status) = find_and_inspect_postmaster(server, &context).await?;
-        // A commit can veto a failover, so it must not succeed while the postmaster hangs.
-        let session = log_in(&server, &status, &context).await?;
+        // A commit can veto a failover, so it must not succeed while the postmaster hangs. Samples may borrow the session.
+        let session = log_in(Some(LOCK_TIMEOUT), &server, &status, &context).await?;
         let is_fallback: bool =
             session.row("SELECT current_database()::text = $1", &[&FALLBACK_DATABASE]).await?.get(0);
         let login = server.socket_login(&status);

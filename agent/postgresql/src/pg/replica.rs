@@ -57,16 +57,6 @@ impl<'a> ConnectedServer<'a> {
         Self::connect(server, status, context).await
     }
 
-    async fn open_standby(location: &PgServer, context: &'a ActionContext) -> Result<Self, Fault> {
-        Self::expect(
-            find_and_inspect(location, context).await?,
-            "standby",
-            LocalPgServerStatus::is_running_standby,
-            context,
-        )
-        .await
-    }
-
     fn replay_position(&self, replayed: Lsn) -> ReplicationPosition {
         replay_position(&self.server, &self.status, replayed)
     }

@@ -8,11 +8,12 @@ use serde_json::{Value, json};
 
 use self::missing_socket::MissingSocket;
 use crate::{
-    postgres::PgSession,
+    postgres::{PgSession, PgSocketLogin},
     postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
 };
 
 pub mod archive;
+pub mod catalog_lock;
 pub mod closed_standby;
 pub mod conflict;
 pub mod conninfo;
@@ -94,7 +95,35 @@ pub async fn open_session(
     status: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<PgSession, Fault> {
-    let fault = match log_in(server, status, context).await {
+    open_session_with(None, server, status, context).await
+}
+
+/// Like [`open_session`], but the login and the queries fail with `SQL_BLOCKED` instead of waiting for a lock.
+pub async fn open_monitoring_session(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<PgSession, Fault> {
+    let opened = tokio::select! {
+        opened = open_session_with(Some(catalog_lock::LOCK_TIMEOUT), server, status, context) => opened,
+        Ok(fault) = catalog_lock::detect_waiting_login(server, context) => Err(fault),
+    };
+
+    // Logins that wait for a lock soon take every connection slot.
+    let is_full = opened.as_ref().is_err_and(|fault| fault.code == btn::PG_OUT_OF_RESOURCES);
+    if is_full && server.inspect(context.lookup_timeout()).await?.waiting_logins().next().is_some() {
+        return Err(catalog_lock::lock_fault(server));
+    }
+    opened
+}
+
+async fn open_session_with(
+    lock_timeout: Option<Duration>,
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<PgSession, Fault> {
+    let fault = match log_in(lock_timeout, server, status, context).await {
         Err(fault) if fault.code == btn::PG_LOCAL_CONNECTION => fault,
         opened => return opened,
     };
@@ -104,6 +133,7 @@ pub async fn open_session(
 
 /// Like [`open_session`], but succeeds only if the postmaster responds.
 pub async fn log_in(
+    lock_timeout: Option<Duration>,
     server: &LocalPgServer,
     status: &LocalPgServerStatus,
     context: &ActionContext,
@@ -122,12 +152,16 @@ pub async fn log_in(
             "Start the server, and set unix_socket_directories.",
         ));
     };
+    let socket = PgSocketLogin { lock_timeout, ..socket };
+
+    catalog_lock::wait_for_earlier_login(server, context).await?;
     match PgSession::open_local(&socket, context.limits()).await {
         Ok(session) => Ok(session),
         Err(error) if error.is_too_many_connections() => reserved_session::borrow(server, context).ok_or_else(|| {
             let message = format!("all connection slots of {} are in use. {}", server.name, obstacles::SLOTS_REMEDY);
             Fault::new(btn::PG_OUT_OF_RESOURCES, message, "")
         }),
+        Err(error) if error.is_locked_at_login() => Err(catalog_lock::lock_fault(server)),
         // Damage to the agent's database alone does not concern the clients, and must not keep Baton from serving them.
         Err(error) if error.is_system_failure_at_login() => {
             let fallback = PgSession::open_local_database(&socket, FALLBACK_DATABASE, context.limits()).await;

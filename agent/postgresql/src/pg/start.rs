@@ -12,7 +12,7 @@ use baton_agent_host::{
 };
 use baton_model::{
     action::{
-        pg::{PgRole, PgStartParams},
+        pg::{PgRole, PgServer, PgStartParams},
         service::ServiceManagerSpec,
     },
     outcome::{DryRunObservation, Fault},
@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use super::{
     server::{
-        POLL_INTERVAL_MAX, closed_standby::wait_until_stuck, find_and_inspect, log::LogPositions,
-        recovery_limits::find_low_limits, standby_end::read_standby_wal_end, wal_end_json,
+        POLL_INTERVAL_MAX, catalog_lock::despite_catalog_lock, closed_standby::wait_until_stuck, find_and_inspect,
+        log::LogPositions, recovery_limits::find_low_limits, standby_end::read_standby_wal_end, wal_end_json,
     },
     stop::{kill_processes, state_timeout_failure, stop_standby},
 };
@@ -65,12 +65,11 @@ impl HostAction<PostgreSql> for PgStartParams {
             PgRole::Standby => or_closed(started, &server, context).await?,
         };
         let summary = format!("started {}: {}", server.name, status.describe());
-        Ok(ActionSuccess { summary, data: build_start_result(&server, &status, context).await?, changed: None })
+        Ok(ActionSuccess { summary, data: self.unchanged_data(context).await?, changed: None })
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let (server, status) = find_and_inspect(&self.server, context).await?;
-        build_start_result(&server, &status, context).await
+        despite_catalog_lock(&self.server, context, || build_start_result(&self.server, context)).await
     }
 
     fn verifies_effect(&self) -> bool {
@@ -89,15 +88,15 @@ pub(super) fn is_running_as(role: PgRole, status: &LocalPgServerStatus) -> bool 
     }
 }
 
-async fn build_start_result(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    context: &ActionContext,
-) -> Result<Value, Fault> {
-    if status.mode() != PgServerMode::ReadOnly {
-        return Ok(wal_end_json(server, status, "primary", None));
+async fn build_start_result(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {
+    let (server, status) = find_and_inspect(location, context).await?;
+    match status.mode() {
+        PgServerMode::Down => Err(Fault::new(btn::PG_START_FAILED, format!("{} has stopped again", server.name), "")),
+        PgServerMode::Writable => Ok(wal_end_json(&server, &status, "primary", None)),
+        PgServerMode::ReadOnly => {
+            Ok(wal_end_json(&server, &status, "standby", read_standby_wal_end(&server, &status, context).await?))
+        }
     }
-    Ok(wal_end_json(server, status, "standby", read_standby_wal_end(server, status, context).await?))
 }
 
 /// Starts the server, and waits until it accepts connections in the requested role.

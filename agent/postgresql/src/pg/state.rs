@@ -14,11 +14,12 @@ use serde_json::{Value, json};
 use super::{
     checks::{CHECKS, run_checks},
     server::{
+        catalog_lock::lock_fault,
         conninfo::standby_name,
         find_and_inspect_postmaster, log,
         missing_socket::MissingSocket,
         obstacles::{describe_full_disk, describe_short_disk, with_disk_diagnosis},
-        open_session, slots,
+        open_monitoring_session, slots,
         state::{
             StandbyReplicationState, WalSenderState, find_silent_standbys, has_stalled_commit, is_name_shared,
             read_confirmed_standby_state, read_flush_lsn, read_synchronous_commit, read_wal_senders,
@@ -28,8 +29,13 @@ use super::{
 };
 use crate::{
     PostgreSql,
+    postgres::PgSession,
     postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgServerMode},
 };
+
+mod locked;
+#[cfg(all(test, unix))]
+mod tests;
 
 /// Queries the server's role and replication settings. The timestamp of the last replayed commit in its result comes
 /// from the primary's clock.
@@ -49,6 +55,7 @@ const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, 
     FROM pg_replication_slots s ORDER BY 1";
 
 /// The query results behind a server's state.
+#[derive(Clone)]
 pub(super) enum ServerReplication {
     Down,
     Standby { standby: StandbyReplicationState, senders: Vec<WalSenderState>, has_fsync: bool },
@@ -65,12 +72,8 @@ pub(super) async fn collect_state(
     with_disk_diagnosis(server, context, Box::pin(query_state(server, snapshot, context))).await
 }
 
-async fn query_state(
-    server: &LocalPgServer,
-    snapshot: &LocalPgServerStatus,
-    context: &ActionContext,
-) -> Result<(PgServerState, String, String, ServerReplication), Fault> {
-    let mut state = PgServerState {
+fn read_control_state(server: &LocalPgServer, snapshot: &LocalPgServerStatus) -> PgServerState {
+    PgServerState {
         role: snapshot.role(),
         system: snapshot.control.system.to_string(),
         version: Some(server.version),
@@ -78,12 +81,21 @@ async fn query_state(
         taken_ms: Some(jiff::Timestamp::now().as_millisecond()),
         delay_ms: Some(0),
         ..PgServerState::default()
-    };
+    }
+}
+
+async fn query_state(
+    server: &LocalPgServer,
+    snapshot: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<(PgServerState, String, String, ServerReplication), Fault> {
+    let mut state = read_control_state(server, snapshot);
     let is_sample = context.task().is_none();
     // A repair restarts such a standby only if it responds.
     let missing_socket = if is_sample { MissingSocket::find_repairable(server, snapshot, context).await } else { None };
     // Such a standby opens only after a rejoin or a promotion, which must not wait for a session.
-    let is_waiting = snapshot.is_closed_standby()
+    let is_waiting = snapshot.is_starting()
+        && snapshot.is_closed_standby()
         && snapshot.child("walreceiver").is_none()
         && snapshot.child("startup").is_some_and(|startup| startup.is_sleeping());
     let is_stuck = is_waiting || missing_socket.is_some();
@@ -102,7 +114,35 @@ async fn query_state(
         return Ok((state, summary, String::new(), ServerReplication::Down));
     }
 
-    let session = open_session(server, snapshot, context).await?;
+    let (session, mut summary, replication) = match query_vitals(server, snapshot, context, &mut state).await {
+        Err(fault) if fault.code == btn::SQL_BLOCKED => {
+            server.note_catalog_lock();
+            let (state, replication) = locked::read_vitals(server, context).await?;
+            return Ok((state, lock_fault(server).message, String::new(), replication));
+        }
+        queried => queried?,
+    };
+    server.forget_catalog_lock();
+    if is_sample {
+        locked::remember(server, snapshot, &replication, state.newest_subscription);
+    }
+
+    run_checks(CHECKS, server, snapshot, session, context, &mut state).await;
+    summary.extend(state.replay_blocked_by.iter().map(|conflict| format!("; replay is blocked by {conflict}")));
+    let warnings = state.slots.iter().filter_map(|slot| slot_warning(&server.name, slot));
+    let warnings = warnings.map(|warning| format!("; {warning}")).collect();
+    Ok((state, summary, warnings, replication))
+}
+
+/// Adds the vital state of a running server to `state`. Returns the session, a summary and the query results.
+async fn query_vitals(
+    server: &LocalPgServer,
+    snapshot: &LocalPgServerStatus,
+    context: &ActionContext,
+    state: &mut PgServerState,
+) -> Result<(PgSession, String, ServerReplication), Fault> {
+    let is_sample = context.task().is_none();
+    let session = open_monitoring_session(server, snapshot, context).await?;
     log::remember_location(server, snapshot);
     let row = session.row(ROLE_QUERY, &[]).await?;
     state.synchronous = row.get(1);
@@ -110,14 +150,10 @@ async fn query_state(
     state.name = Some(standby_name(row.get(3), row.get(4)));
     state.delay_ms = u64::try_from(row.get::<_, i64>(5)).ok();
 
-    let (end, mut summary, replication) = if row.get(0) {
+    let (end, summary, replication) = if row.get(0) {
         let replication = read_confirmed_standby_state(&session).await?;
-        state.role = PgServerRole::Standby;
         state.last_commit_ms = row.get(2);
-        state.paused = replication.is_paused;
-        state.replayed = Some(replication.replayed.0);
-        state.streaming = replication.upstream.is_some();
-        state.upstream = replication.upstream.clone();
+        describe_standby(&replication, state);
 
         let end = replication.received.max(replication.replayed);
         let upstream = replication.upstream.as_deref().unwrap_or("no upstream");
@@ -140,15 +176,8 @@ async fn query_state(
         let silent = if is_sample { find_silent_standbys(&standbys, &session).await? } else { Vec::new() };
 
         let sender = |standby: &WalSenderState| WalSender {
-            name: standby.name.clone(),
-            address: standby.address.clone(),
-            state: standby.state.clone(),
-            sync: standby.sync.clone(),
-            behind: lag_bytes(standby),
-            replayed: standby.replayed.0,
-            name_is_shared: is_name_shared(&standby.name, &standbys),
-            is_stalled: standby.is_stalled,
             is_confirming: is_sample && standby.is_streaming_standby() && !silent.contains(&standby.name),
+            ..describe_sender(standby, &standbys, end)
         };
         state.standbys = standbys.iter().map(sender).collect();
         (end, summary, ServerReplication::Primary { flushed: end, senders: standbys })
@@ -156,12 +185,30 @@ async fn query_state(
 
     state.wal = Some(end.0);
     state.slots = session.rows(SLOTS_QUERY, &[&end.to_string()]).await?.iter().map(parse_slot).collect();
+    Ok((session, summary, replication))
+}
 
-    run_checks(CHECKS, server, snapshot, session, context, &mut state).await;
-    summary.extend(state.replay_blocked_by.iter().map(|conflict| format!("; replay is blocked by {conflict}")));
-    let warnings = state.slots.iter().filter_map(|slot| slot_warning(&server.name, slot));
-    let warnings = warnings.map(|warning| format!("; {warning}")).collect();
-    Ok((state, summary, warnings, replication))
+fn describe_standby(standby: &StandbyReplicationState, state: &mut PgServerState) {
+    state.role = PgServerRole::Standby;
+    state.wal = Some(standby.received.max(standby.replayed).0);
+    state.replayed = Some(standby.replayed.0);
+    state.paused = standby.is_paused;
+    state.streaming = standby.upstream.is_some();
+    state.upstream.clone_from(&standby.upstream);
+}
+
+fn describe_sender(sender: &WalSenderState, all: &[WalSenderState], flushed: Lsn) -> WalSender {
+    WalSender {
+        name: sender.name.clone(),
+        address: sender.address.clone(),
+        state: sender.state.clone(),
+        sync: sender.sync.clone(),
+        behind: flushed.0.saturating_sub(sender.flushed.0),
+        replayed: sender.replayed.0,
+        name_is_shared: is_name_shared(&sender.name, all),
+        is_stalled: sender.is_stalled,
+        is_confirming: false,
+    }
 }
 
 /// Parses a row of [`SLOTS_QUERY`].

@@ -43,6 +43,11 @@ impl PgError {
         matches!(self, PgError::Connect { state: Some(state), .. } if *state == SqlState::TOO_MANY_CONNECTIONS)
     }
 
+    /// Whether a login has waited for a lock until its `lock_timeout`.
+    pub fn is_locked_at_login(&self) -> bool {
+        matches!(self, PgError::Connect { state: Some(state), .. } if *state == SqlState::LOCK_NOT_AVAILABLE)
+    }
+
     /// Whether a superuser's login failed on the server's own files or memory. Such a user lacks no privilege, so that
     /// state means a file's permissions.
     pub fn is_system_failure_at_login(&self) -> bool {

@@ -38,6 +38,8 @@ pub struct PgSocketLogin {
     pub uid: u32,
     /// The process that listens on the socket.
     pub postmaster: Option<ProcessInfo>,
+    /// Replaces the server's `lock_timeout`. It applies only to the end of the login.
+    pub lock_timeout: Option<Duration>,
 }
 
 impl PgSession {
@@ -86,10 +88,12 @@ impl PgSession {
         let mut config = Config::new();
         config.user(&login.user).dbname(database).application_name("baton");
         let statement_ms = (limits.time_left() + SERVER_GRACE).as_millis().min(i32::MAX as u128);
+        let lock_timeout = login.lock_timeout.map(|limit| format!("-c lock_timeout={} ", limit.as_millis()));
         // A standby refuses serializable transactions. With the default search path, any role that can create a function
         // could make this superuser session call it.
         config.options(format!(
-            r"-c statement_timeout={statement_ms} -c default_transaction_isolation=read\ committed -c search_path=pg_catalog"
+            r"{}-c statement_timeout={statement_ms} -c default_transaction_isolation=read\ committed -c search_path=pg_catalog",
+            lock_timeout.unwrap_or_default()
         ));
         let connecting = async {
             config.connect_raw(stream, NoTls).await.map(|(client, connection)| (client, spawn_connection(connection)))

@@ -17,6 +17,7 @@ pub(crate) fn server_status(state: PgControlState, pids: &[i32], status: &str, i
         control,
         processes: pids.iter().map(|pid| process(*pid)).collect(),
         is_killed: false,
+        is_locked: false,
         has_standby_signal: is_marked,
         promoted: None,
         lock,

@@ -13,7 +13,6 @@ use super::{
 };
 use crate::{
     data_loss::{DataLossEstimate, TimestampedHostSample},
-    group::SAMPLE_BYTES_MAX,
     ids::HostName,
     outcome::Fault,
     replication::{
@@ -129,7 +128,7 @@ impl Database for PostgreSql {
 
     fn shrink(&self, data: &mut Value) {
         if let Some(mut state) = PgServerState::parse(data) {
-            state.shrink_until(|state| json!(state).to_string().len() <= SAMPLE_BYTES_MAX);
+            state.shrink_to_fit();
             *data = json!(state);
         }
     }
@@ -278,7 +277,7 @@ fn positions(wal: Option<u64>) -> BTreeMap<String, u64> {
 }
 
 /// Returns a position that replay reaches once the WAL up to `flushed` has arrived.
-pub fn replayable_end(flushed: u64) -> u64 {
+fn replayable_end(flushed: u64) -> u64 {
     if flushed.is_multiple_of(WAL_PAGE_BYTES) { flushed.saturating_sub(PARTIAL_RECORD_BYTES) } else { flushed }
 }
 

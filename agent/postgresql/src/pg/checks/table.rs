@@ -6,6 +6,7 @@ use super::{
     Effect::{ArchiveFails, CommitsFail, ForbidStop, PartialOutage, RankLower, RefusePromotion, Warn},
     facts,
 };
+use crate::pg::replica::durable_log::describe_failed_note;
 use crate::pg::server::{
     archive::describe_archive_failure,
     missing_socket::MissingSocket,
@@ -104,6 +105,13 @@ pub(in crate::pg) const CHECKS: &[Check] = &[
         on_standby: Some(RefusePromotion),
         in_steps: false,
         method: Find(|on| Box::pin(describe_agent_lockout(on.session))),
+    },
+    Check {
+        subject: "the agent's note of the received WAL",
+        on_primary: None,
+        on_standby: Some(Warn),
+        in_steps: false,
+        method: Find(|on| Box::pin(async move { Ok(describe_failed_note(on.server)) })),
     },
     Check {
         subject: "errors that prevent a start",

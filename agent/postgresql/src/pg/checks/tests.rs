@@ -1,70 +1,21 @@
 //! Tests the checks against a real server, and the manual's list of them.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::fs;
 
-use baton_action_kit::ActionTestFixture;
-use baton_agent_host::action::HostAction;
 use baton_model::{
-    action::{pg::PgServer, replica::ReplicaStatusParams},
     database::{CommitEvidence, Database, PostgreSql, ServerReport, ServerSample},
     group::SAMPLE_BYTES_MAX,
     replication::{ReplicaState, ReplicationState},
 };
-use baton_test_kit::{postgresql::PostgresDataDirectory, repository};
+use baton_test_kit::repository;
 use serde_json::{Value, json};
 
 use super::{CheckMethod::Find, *};
-use crate::pg::{
-    replica::durable_log::{forget_last_note, note_wal_end},
-    server::find_and_inspect,
-};
+use crate::pg::test_server::RunningServer;
 
 const PAGE: &str = "docs/reference/checks.md";
 
-struct RunningServer {
-    directory: PostgresDataDirectory,
-    fixture: ActionTestFixture,
-}
-
 impl RunningServer {
-    fn start() -> Self {
-        let fixture = ActionTestFixture::new();
-        let home = fixture.path("");
-        fs::set_permissions(&home, fs::Permissions::from_mode(0o777)).expect("permissions");
-        let directory = PostgresDataDirectory::below(&home).expect("PostgreSQL is installed");
-        directory.initdb(&directory.user.role(), None, &[]).expect("a data directory");
-        directory.configure("", 5432, &format!("unix_socket_directories = '{}'", home.display())).expect("settings");
-        directory.start().expect("it starts");
-        Self { directory, fixture }
-    }
-
-    fn location(&self) -> Value {
-        json!({ "data": self.directory.path, "service": "unused" })
-    }
-
-    async fn connect(&self) -> (LocalPgServer, LocalPgServerStatus, PgSession) {
-        let location: PgServer = serde_json::from_value(self.location()).expect("a server");
-        let context = self.fixture.context("1", Duration::from_secs(120));
-        let (server, status) = find_and_inspect(&location, &context).await.expect("a status");
-        let session = open_session(&server, &status, &context).await.expect("a session");
-        (server, status, session)
-    }
-
-    /// Samples the server as an agent that has just started.
-    async fn sample(&self) -> Value {
-        HISTORIES.lock().remove(&self.directory.path);
-        let params: ReplicaStatusParams =
-            serde_json::from_value(json!({ "server": self.location() })).expect("parameters");
-        params.act(&self.fixture.sample_context(Duration::from_secs(30))).await.expect("a sample").data
-    }
-
-    fn restart_with(&self, setting: &str) {
-        self.directory.pg_ctl(&["stop", "-m", "fast"]).output().expect("it stops");
-        fs::write(self.directory.path.join("postgresql.auto.conf"), format!("fsync = on\n{setting}\n"))
-            .expect("written");
-        self.directory.start().expect("it starts");
-    }
-
     /// Runs the checks as a step does, and returns the state with their findings.
     async fn check(&self, checks: &[Check]) -> PgServerState {
         let (server, status, session) = self.connect().await;
@@ -73,12 +24,6 @@ impl RunningServer {
         let mut state = PgServerState { role: PgServerRole::Primary, ..PgServerState::default() };
         run_checks(checks, &server, &status, session, &context, &mut state).await;
         state
-    }
-}
-
-impl Drop for RunningServer {
-    fn drop(&mut self) {
-        self.directory.pg_ctl(&["stop", "-m", "immediate"]).output().expect("it stops");
     }
 }
 
@@ -152,7 +97,7 @@ async fn no_broken_check_hides_blocked_commits_or_refuses_a_failover() {
                 let (server, status, session) = running.connect().await;
                 let context = running.fixture.sample_context(Duration::from_millis(200));
                 let mut state = PgServerState::parse(data).expect("a state");
-                HISTORIES.lock().remove(&server.data);
+                forget_checks(&server.data);
                 run_checks(&broken, &server, &status, session, &context, &mut state).await;
                 assert_eq!(state.not_checked.contains_key(row.subject), effect.is_some(), "{case}");
 
@@ -186,44 +131,6 @@ async fn unchecked_subscription_counts_as_asynchronous() {
         let found = CommitEvidence::of(&server.sample().await).asynchronous_subscription;
         assert_eq!(found.is_some(), expected, "{statements:?}: {found:?}");
     }
-}
-
-#[tokio::test]
-async fn sample_survives_a_lock_on_the_replication_origins() {
-    let server = RunningServer::start();
-    let (_, _, session) = server.connect().await;
-
-    for (catalog, is_unknown) in [("pg_replication_origin", false), ("pg_subscription", true)] {
-        session.batch(&format!("BEGIN; LOCK {catalog}")).await.expect("a lock");
-        let found = CommitEvidence::of(&server.sample().await).asynchronous_subscription;
-        assert_eq!(found.is_some(), is_unknown, "{catalog} is locked too: {found:?}");
-    }
-}
-
-#[tokio::test]
-async fn restarted_standby_reports_its_earlier_end_unless_its_wal_is_older() {
-    let server = RunningServer::start();
-    let sampled_ends = async || CommitEvidence::of(&server.sample().await).durable_log.expect("a durable log").ends;
-    let ends = async || {
-        let location: PgServer = serde_json::from_value(server.location()).expect("a server");
-        note_wal_end(&location, &server.fixture.sample_context(Duration::from_secs(30))).await.expect("a note");
-        sampled_ends().await
-    };
-    let notes = server.directory.path.join("pg_wal/baton.received");
-    fs::write(server.directory.path.join("standby.signal"), "").expect("written");
-    server.restart_with("");
-    assert_eq!((sampled_ends().await, notes.exists()), (Vec::new(), false), "a sample changes nothing");
-    let (first, snapshot) = (ends().await, fs::read(&notes).expect("notes"));
-
-    server.restart_with("restore_command = 'cp -p pg_wal/%f %p'");
-    let second = ends().await;
-    assert_eq!(second[1..], first);
-    forget_last_note(&server.directory.path);
-    assert_eq!(sampled_ends().await, first, "a note that is no longer renewed proves nothing");
-
-    fs::write(&notes, snapshot).expect("written");
-    server.restart_with("");
-    assert_eq!(ends().await[1..], first);
 }
 
 fn describe(effect: Option<Effect>) -> &'static str {

@@ -15,7 +15,9 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{CATCH_UP_APPLICATION_NAME, format_position, read_unverified_state, stop_replication::ReplayActivity};
+use super::{
+    CATCH_UP_APPLICATION_NAME, closed_standby, format_position, read_unverified_state, stop_replication::ReplayActivity,
+};
 use crate::{
     PostgreSql,
     pg::{
@@ -23,16 +25,38 @@ use crate::{
         promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
         server::{
             ConnectedServer,
+            catalog_lock::despite_catalog_lock,
+            find_and_inspect,
             state::{is_waiting_for_wal, read_replay_lsn},
             upstream::UpstreamClient,
         },
     },
+    postmaster::{LocalPgServer, LocalPgServerStatus},
 };
 
 /// How long a standby that has an upstream may be without new WAL before the wait fails.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same for a standby that was just pointed to a server that has the WAL.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Makes a standby fetch WAL from `upstream`, under a name that confirms no commit.
+pub(super) async fn point_to<'a>(
+    upstream: &'a PgUpstream,
+    server: &'a LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &'a ActionContext,
+) -> Result<UpstreamClient<'a>, Fault> {
+    let upstream = UpstreamClient::new(server, upstream, context).await?;
+    upstream.conninfo.write_passfile(server)?;
+    let conninfo = upstream.conninfo.format_primary_conninfo(CATCH_UP_APPLICATION_NAME);
+    let settings = [
+        ("primary_conninfo", conninfo.as_str()),
+        ("primary_slot_name", ""),
+        ("wal_retrieve_retry_interval", WAL_RETRY_INTERVAL),
+    ];
+    server.write_settings(status, &settings)?;
+    Ok(upstream)
+}
 
 impl ConnectedServer<'_> {
     /// Returns the replay position if it covers `until`.
@@ -101,15 +125,7 @@ impl ConnectedServer<'_> {
     }
 
     async fn fetch_wal(&self, upstream: &PgUpstream, until: &ReplicationPosition) -> Result<(), Fault> {
-        let upstream = UpstreamClient::new(&self.server, upstream, self.context).await?;
-        upstream.conninfo.write_passfile(&self.server)?;
-        let conninfo = upstream.conninfo.format_primary_conninfo(CATCH_UP_APPLICATION_NAME);
-        let settings = [
-            ("primary_conninfo", conninfo.as_str()),
-            ("primary_slot_name", ""),
-            ("wal_retrieve_retry_interval", WAL_RETRY_INTERVAL),
-        ];
-        self.server.write_settings(&self.status, &settings)?;
+        let upstream = point_to(upstream, &self.server, &self.status, self.context).await?;
         let Err(fault) = self.wait_for_replay_or_stall(until, FETCH_TIMEOUT).await else { return Ok(()) };
         self.server.write_settings(&self.status, &[("primary_conninfo", "")])?;
         // A failed login is the more useful error.
@@ -120,6 +136,38 @@ impl ConnectedServer<'_> {
     }
 }
 
+async fn catch_up(
+    params: &ReplicaCatchUpParams,
+    until: &ReplicationPosition,
+    context: &ActionContext,
+) -> Result<ActionSuccess, ActionFailure> {
+    let (server, status) = find_and_inspect(&params.server, context).await?;
+    if status.is_closed_standby() {
+        return Ok(closed_standby::catch_up(&server, &status, params.upstream.as_ref(), until, context).await?);
+    }
+
+    let standby =
+        ConnectedServer::expect((server, status), "standby", LocalPgServerStatus::is_running_standby, context).await?;
+    if let Some(upstream) = &params.upstream {
+        let is_behind = standby.position_if_reached(until).await?.is_none();
+        if is_behind {
+            if !standby.server.is_replication_stopped() {
+                standby.clear_wal_sources().await?;
+            }
+            standby.fetch_wal(upstream, until).await?;
+        }
+        let stopped = standby.stop_replication().await?;
+        return Ok(ActionSuccess { changed: stopped.changed.map(|changed| changed || is_behind), ..stopped });
+    }
+    let position = standby.wait_for_replay(until).await?;
+    // This result replaces the standby's earlier one, so it must stay final.
+    if standby.server.is_replication_stopped() {
+        return Ok(standby.stop_replication().await?);
+    }
+    let summary = format!("{} has replayed WAL up to {}", standby.server.name, format_position(&position));
+    Ok(standby.report(summary, false, ReplicaState { position: Some(position), ..Default::default() })?)
+}
+
 #[async_trait]
 impl HostAction<PostgreSql> for ReplicaCatchUpParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -127,35 +175,22 @@ impl HostAction<PostgreSql> for ReplicaCatchUpParams {
         let Some(until) = &self.until else {
             return Ok(DryRunObservation::Differs { change: format!("wait until {name} has every commit") });
         };
-        let standby = ConnectedServer::open_standby(&self.server, context).await?;
         let target = format_position(until);
-        Ok(match standby.position_if_reached(until).await? {
-            Some(_) => DryRunObservation::InPlace { note: format!("{name} has replayed {target}") },
-            None => DryRunObservation::Differs { change: format!("wait until {name} has replayed {target}") },
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        let has_replayed = !status.is_closed_standby() && {
+            let standby =
+                ConnectedServer::expect((server, status), "standby", LocalPgServerStatus::is_running_standby, context);
+            standby.await?.position_if_reached(until).await?.is_some()
+        };
+        Ok(match has_replayed {
+            true => DryRunObservation::InPlace { note: format!("{name} has replayed {target}") },
+            false => DryRunObservation::Differs { change: format!("wait until {name} has replayed {target}") },
         })
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let until = self.until.as_ref().ok_or_else(|| super::missing_parameter("until"))?;
-        let standby = ConnectedServer::open_standby(&self.server, context).await?;
-        if let Some(upstream) = &self.upstream {
-            let is_behind = standby.position_if_reached(until).await?.is_none();
-            if is_behind {
-                if !standby.server.is_replication_stopped() {
-                    standby.clear_wal_sources().await?;
-                }
-                standby.fetch_wal(upstream, until).await?;
-            }
-            let stopped = standby.stop_replication().await?;
-            return Ok(ActionSuccess { changed: stopped.changed.map(|changed| changed || is_behind), ..stopped });
-        }
-        let position = standby.wait_for_replay(until).await?;
-        // This result replaces the standby's earlier one, so it must stay final.
-        if standby.server.is_replication_stopped() {
-            return Ok(standby.stop_replication().await?);
-        }
-        let summary = format!("{} has replayed WAL up to {}", standby.server.name, format_position(&position));
-        Ok(standby.report(summary, false, ReplicaState { position: Some(position), ..Default::default() })?)
+        despite_catalog_lock(&self.server, context, || catch_up(self, until, context)).await
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

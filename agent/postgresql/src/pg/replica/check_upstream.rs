@@ -16,7 +16,7 @@ use crate::{
     PostgreSql,
     pg::server::{
         conninfo::{conninfo_value, uri_hosts},
-        find_and_inspect, open_session,
+        find_and_inspect, open_monitoring_session,
         program::{run_pg_program_to_exit, successful_output},
     },
 };
@@ -24,6 +24,8 @@ use crate::{
 /// The connection parameters that locate the upstream, and their environment variables.
 const LOCATION_PARAMETERS: [(&str, &str); 5] =
     [("host", "PGHOST"), ("hostaddr", "PGHOSTADDR"), ("port", "PGPORT"), ("user", "PGUSER"), ("service", "PGSERVICE")];
+const UPSTREAM_QUERY: &str = "SELECT current_setting('primary_conninfo'),
+    (SELECT min(pid) FROM pg_stat_wal_receiver WHERE status = 'streaming')";
 /// A busy host can delay the login. WAL that has arrived since this session began shows that the upstream works anyway.
 const RECEIVES_WAL: &str = "SELECT EXISTS (SELECT FROM pg_stat_wal_receiver AS receiver, pg_stat_activity AS own \
     WHERE own.pid = pg_backend_pid() AND receiver.status = 'streaming' AND last_msg_receipt_time > backend_start)";
@@ -47,11 +49,18 @@ async fn try_login(
     context: &ActionContext,
 ) -> Result<Option<UpstreamState>, Fault> {
     let (server, status) = find_and_inspect(&params.server, context).await?;
-    if !status.is_running_standby() {
-        return Ok(None);
-    }
-    let session = open_session(&server, &status, context).await?;
-    let conninfo: String = session.row("SELECT current_setting('primary_conninfo')", &[]).await?.get(0);
+    let session = match status.is_running_standby() {
+        true => Some(open_monitoring_session(&server, &status, context).await?),
+        false if status.is_closed_standby() => None,
+        false => return Ok(None),
+    };
+    let (conninfo, receiver): (String, Option<i32>) = match &session {
+        Some(session) => session.row(UPSTREAM_QUERY, &[]).await.map(|row| (row.get(0), row.get(1)))?,
+        None => (
+            server.configured_value("primary_conninfo").unwrap_or_default(),
+            status.child("walreceiver").map(|own| own.pid),
+        ),
+    };
     if conninfo.is_empty() {
         return Ok(None);
     }
@@ -62,8 +71,6 @@ async fn try_login(
     let hosts = uri_hosts(&conninfo).unwrap_or_default();
     let target = format!("postgresql://{hosts}/postgres?replication=true&sslmode=disable&gssencmode=disable");
     // The address that replication uses needs no name server.
-    let receiver: Option<i32> =
-        session.row("SELECT min(pid) FROM pg_stat_wal_receiver WHERE status = 'streaming'", &[]).await?.get(0);
     let has_one_name = !hosts.contains(',')
         && conninfo_value(&conninfo, "hostaddr").is_none()
         && conninfo_value(&conninfo, "host").map_or(!hosts.is_empty(), |host| !host.contains(','));
@@ -74,8 +81,12 @@ async fn try_login(
     let arguments = ["pg_isready", "--timeout=0", "--dbname", &target].map(str::to_owned);
     let login = run_pg_program_to_exit(&server, arguments.into(), environment, context);
     // Leave time to report the result.
-    let Ok(exit) = tokio::time::timeout(context.time_left() * 3 / 4, login).await else {
-        let receives_wal: bool = session.row(RECEIVES_WAL, &[]).await?.get(0);
+    let limit = context.time_left() * 3 / 4;
+    let Ok(exit) = tokio::time::timeout(limit, login).await else {
+        let receives_wal: bool = match &session {
+            Some(session) => session.row(RECEIVES_WAL, &[]).await?.get(0),
+            None => server.wal_age().is_some_and(|age| age < limit),
+        };
         return Ok(Some(if receives_wal { UpstreamState::Accepting } else { UpstreamState::Silent }));
     };
     let exit = exit?;

@@ -1,12 +1,13 @@
-//! Stops the replication of a [standby that accepts no connections](closed_standby), and promotes it.
+//! Stops the replication of a [standby that cannot be queried](closed_standby), lets it catch up, and promotes it.
 
 use std::time::Duration;
 
 use baton_agent_host::{
     action::{ActionContext, ActionFailure, ActionSuccess, PollBackoff},
-    system::processes::Signal,
+    system::processes::{ProcessInfo, Signal},
 };
 use baton_model::{
+    action::pg::PgUpstream,
     outcome::Fault,
     replication::{CommitQuorum, ReplicaState, ReplicationPosition},
 };
@@ -14,7 +15,10 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
-    format_position, quorum, read_incarnation, replay_position, stop_replication::write_cleared_sources, with_state,
+    catch_up::{FETCH_TIMEOUT, point_to},
+    format_position, quorum, read_incarnation, replay_position,
+    stop_replication::write_cleared_sources,
+    with_state,
 };
 use crate::{
     pg::{
@@ -43,7 +47,7 @@ pub(super) async fn stop_replication(
     let position = read_position(server, &stopped, context).await?.filter(|_| !is_delayed);
 
     let at = position.as_ref().map_or_else(|| "no final position".to_owned(), format_position);
-    let summary = format!("stopped replication on {} at {at}; it accepts no connections yet", server.name);
+    let summary = format!("stopped replication on {} at {at}; it cannot be queried yet", server.name);
     let state = ReplicaState {
         incarnation: read_incarnation(server, status)?,
         is_final: position.is_some(),
@@ -52,6 +56,49 @@ pub(super) async fn stop_replication(
         ..ReplicaState::default()
     };
     Ok(ActionSuccess::changed_if(changed, summary, with_state(json!({}), &state)))
+}
+
+/// Waits until the standby has received `until`. Its promotion replays that.
+pub(super) async fn catch_up(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    upstream: Option<&PgUpstream>,
+    until: &ReplicationPosition,
+    context: &ActionContext,
+) -> Result<ActionSuccess, Fault> {
+    let mut position = read_position(server, status, context).await?;
+    let has_reached = |position: &Option<ReplicationPosition>| position.as_ref().is_some_and(|own| own.covers(until));
+    if let Some(upstream) = upstream.filter(|_| !has_reached(&position)) {
+        stop_replication(server, status, context).await?;
+        point_to(upstream, server, status, context).await?;
+    }
+
+    let (mut backoff, mut last_advance) = (PollBackoff::up_to(POLL_INTERVAL_MAX), Instant::now());
+    let mut replay = String::new();
+    while !has_reached(&position) && last_advance.elapsed() < FETCH_TIMEOUT && backoff.pause(context).await {
+        let current = server.inspect(context.lookup_timeout()).await?;
+        let end = read_position(server, &current, context).await?;
+        // The WAL receiver starts only after the local WAL is replayed. This title shows that, and a recovery conflict.
+        let title = current.child("startup").map(ProcessInfo::command_line).unwrap_or_default();
+        if end != position || title != replay || title.trim_end().ends_with(" waiting") {
+            (position, replay, last_advance) = (end, title, Instant::now());
+        }
+    }
+
+    // This result replaces the standby's earlier one, so it must stay final.
+    let stopped = match upstream.is_some() || server.is_replication_stopped() {
+        true => Some(stop_replication(server, status, context).await?),
+        false => None,
+    };
+    if !has_reached(&position) {
+        let message = format!("{} has not received WAL up to {}", server.name, format_position(until));
+        let remedy = "Check the PostgreSQL log on the host, then retry the step or choose another standby.";
+        return Err(Fault::new(btn::PG_MAY_LACK_COMMITS, message, remedy));
+    }
+
+    let summary = format!("{} has received WAL up to {}", server.name, format_position(until));
+    let state = ReplicaState { incarnation: read_incarnation(server, status)?, position, ..ReplicaState::default() };
+    Ok(stopped.unwrap_or_else(|| ActionSuccess::unchanged(summary, with_state(json!({}), &state))))
 }
 
 async fn wait_until_no_wal_arrives(
@@ -109,7 +156,7 @@ pub(super) async fn promote(
         last_timeline.map_or(Ok(()), |last| server.reserve_timelines(&status.control, last))?;
     }
 
-    let promoted = promote_and_wait(server, status, None, "it accepted no connections as a standby", context).await?;
+    let promoted = promote_and_wait(server, status, None, "it could not be queried as a standby", context).await?;
     let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
     while server.inspect(context.lookup_timeout()).await?.is_starting() && backoff.pause(context).await {}
     Ok(promoted)

@@ -22,7 +22,7 @@ use crate::{
         hung_restore::despite_hung_restore_command,
         promote::{checkpoint_new_timeline, observe_promotion, promote_and_wait},
         restart::restart_if_unreachable,
-        server::{ConnectedServer, find_and_inspect},
+        server::{ConnectedServer, catalog_lock::despite_catalog_lock, find_and_inspect},
         start::{or_closed, start, start_primary},
         sync_slots::drop_unverified_copies,
     },
@@ -69,13 +69,14 @@ pub(super) async fn promote(
         ConnectedServer::expect((server, status), "standby", LocalPgServerStatus::accepts_connections, context).await?;
     let ConnectedServer { server, status, session, .. } = &target;
     // Once an earlier attempt has requested the promotion, it is too late to check the position.
-    let reason = match until.filter(|_| status.is_running_standby()) {
+    let is_standby = status.mode() == PgServerMode::ReadOnly;
+    let reason = match until.filter(|_| is_standby) {
         Some(until) => format!("it had replayed WAL up to {}", format_position(&target.wait_for_replay(until).await?)),
         None => "no position had to be checked".to_owned(),
     };
     drop_unverified_copies(&target).await?;
     let changed = target.apply_quorum(quorum).await?;
-    if let Some(last) = last_timeline.filter(|_| status.is_running_standby()) {
+    if let Some(last) = last_timeline.filter(|_| is_standby) {
         server.reserve_timelines(&status.control, last)?;
     }
     if !status.accepts_writes() {
@@ -102,7 +103,7 @@ impl HostAction<PostgreSql> for ReplicaPromoteParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let work = || promote(&self.server, self.until.as_ref(), self.quorum.as_ref(), self.last_timeline, context);
-        despite_hung_restore_command(&self.server, context, work).await
+        despite_hung_restore_command(&self.server, context, || despite_catalog_lock(&self.server, context, &work)).await
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
@@ -125,7 +126,8 @@ impl HostAction<PostgreSql> for ReplicaForcePromoteParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        promote(&self.server, None, self.quorum.as_ref(), self.last_timeline, context).await
+        let work = || promote(&self.server, None, self.quorum.as_ref(), self.last_timeline, context);
+        despite_catalog_lock(&self.server, context, work).await
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

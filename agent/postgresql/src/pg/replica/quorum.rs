@@ -22,12 +22,15 @@ use crate::{
         consumers,
         heartbeat::commit_heartbeat,
         server::{
-            ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect, open_session,
+            ConnectedServer, POLL_INTERVAL_MAX,
+            catalog_lock::lock_fault,
+            find_and_inspect, open_session,
+            program::read_configured_value,
             state::{WalSenderState, read_config_error, read_synchronous_commit, read_wal_senders},
         },
     },
     postgres::PgSession,
-    postmaster::{LocalPgServerStatus, Lsn},
+    postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
 };
 
 pub(super) const STANDBY_NAMES: &str = "synchronous_standby_names";
@@ -89,7 +92,7 @@ fn format_standby_names(quorum: &CommitQuorum) -> String {
 }
 
 /// Parses a value that PostgreSQL has accepted. `FIRST n` counts as `ANY n`, which it implies.
-pub(super) fn parse_standby_names(text: &str) -> CommitQuorum {
+pub fn parse_standby_names(text: &str) -> CommitQuorum {
     let (mut words, mut word, mut count) = (Vec::new(), String::new(), None);
     let (mut chars, mut is_quoted) = (text.chars().chain([' ']).peekable(), false);
     while let Some(character) = chars.next() {
@@ -116,6 +119,32 @@ fn describe_quorum(quorum: &CommitQuorum) -> String {
         acks if acks > quorum.standbys.len() => "commits block, as too few standbys are synchronous".to_owned(),
         acks => format!("commits wait for {acks} of {names}"),
     }
+}
+
+/// Puts `quorum` into effect without a query, if a catalog is locked: a waiting commit may be the one that holds the lock.
+/// Returns whether it has written the setting, which remains to be verified.
+async fn release_stalled_commits(
+    quorum: &CommitQuorum,
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<bool, Fault> {
+    // A waiting commit also shows that the checkpointer has seen a non-empty setting.
+    if !status.is_locked || status.waiting_commits().is_empty() {
+        return Ok(false);
+    }
+    // With too few standbys, not even one that returns could confirm that commit, and the lock would stay for good.
+    if quorum.standbys.len() < quorum.required_acks.into() {
+        return Err(lock_fault(server));
+    }
+
+    let names = server.configured_value(STANDBY_NAMES).unwrap_or_default();
+    let setting = SynchronousSetting::new(names, &read_configured_value(server, "synchronous_commit", context).await?);
+    if setting.implements(quorum) {
+        return Ok(false);
+    }
+    server.write_settings(status, &[(STANDBY_NAMES, &format_standby_names(quorum))])?;
+    Ok(true)
 }
 
 impl ConnectedServer<'_> {
@@ -256,6 +285,7 @@ impl HostAction<PostgreSql> for ReplicaSetSynchronousParams {
         let (server, status) = find_and_inspect(&self.server, context).await?;
         if let Some(quorum) = &self.quorum
             && status.accepts_writes()
+            && !status.is_locked
             && read_setting(&open_session(&server, &status, context).await?).await?.implements(quorum)
         {
             return Ok(DryRunObservation::InPlace { note: format!("{}: {}", server.name, describe_quorum(quorum)) });
@@ -265,9 +295,12 @@ impl HostAction<PostgreSql> for ReplicaSetSynchronousParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let quorum = self.quorum.as_ref().ok_or_else(|| missing_parameter("quorum"))?;
-        let found = find_and_inspect(&self.server, context).await?;
-        let primary = ConnectedServer::expect(found, "primary", LocalPgServerStatus::accepts_writes, context).await?;
-        let mut changed = primary.apply_quorum(quorum).await?;
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        let released = release_stalled_commits(quorum, &server, &status, context).await?;
+
+        let primary =
+            ConnectedServer::expect((server, status), "primary", LocalPgServerStatus::accepts_writes, context).await?;
+        let mut changed = primary.apply_quorum(quorum).await? || released;
         if quorum.required_acks > 0 {
             changed |= primary.make_subscriptions_synchronous().await;
         }

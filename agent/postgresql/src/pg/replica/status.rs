@@ -20,7 +20,6 @@ use crate::{
         server::{find_and_inspect_postmaster, open_session, state::is_waiting_for_wal},
         state::{ServerReplication, collect_state},
     },
-    postgres::PgSession,
     postmaster::{LocalPgServer, LocalPgServerStatus},
 };
 
@@ -29,8 +28,17 @@ const RELOADS_RESTORE_COMMAND: u32 = 14;
 
 /// Fails if `replica.stop_replication` could not keep the standby from replaying archived WAL. After a failover, it
 /// could then diverge while it is a synchronous standby.
-async fn check_restore_command(server: &LocalPgServer, session: &PgSession) -> Result<(), Fault> {
-    if session.row("SELECT current_setting('restore_command') = ''", &[]).await?.get(0) {
+async fn check_restore_command(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<(), Fault> {
+    let query = "SELECT current_setting('restore_command') = ''";
+    let is_unset: bool = match server.catalog_locked_since() {
+        Some(_) => server.configured_value("restore_command").is_none(),
+        None => open_session(server, status, context).await?.row(query, &[]).await?.get(0),
+    };
+    if is_unset {
         return Ok(());
     }
     let message = format!(
@@ -56,7 +64,7 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, ""));
     }
     if server.version < RELOADS_RESTORE_COMMAND && matches!(replication, ServerReplication::Standby { .. }) {
-        check_restore_command(&server, &open_session(&server, &status, context).await?).await?;
+        check_restore_command(&server, &status, context).await?;
     }
     if data.role == PgServerRole::Primary && is_private(&status) {
         let message = format!("{} was started without a TCP address, as pg_upgrade does", server.name);
@@ -99,7 +107,11 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
     let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, would_not_start, ..state };
     let starts_without_recovery = state.incarnation.is_none() && state.position.is_some();
     let forked_from = state.is_primary.then(|| fork_position(&server, &status)).flatten();
-    let data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, durable_log, ..data };
+    let mut data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, durable_log, ..data };
+    // The sampler would do this too, but long lists take it much longer as JSON.
+    if context.task().is_none() {
+        data.shrink_to_fit();
+    }
     Ok(ActionSuccess::unchanged(summary + &warnings, json!(data)))
 }
 

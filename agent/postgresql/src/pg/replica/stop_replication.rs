@@ -23,8 +23,8 @@ use crate::{
         hung_restore::despite_hung_restore_command,
         promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
         server::{
-            ConnectedServer, conninfo::application_name, find_and_inspect, state::read_config_error,
-            torn_record::has_complete_record, wal_reader::find_wal_end,
+            ConnectedServer, catalog_lock::despite_catalog_lock, conninfo::application_name, find_and_inspect,
+            state::read_config_error, torn_record::has_complete_record, wal_reader::find_wal_end,
         },
     },
     postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
@@ -262,7 +262,7 @@ impl HostAction<PostgreSql> for ReplicaStopReplicationParams {
             }
             Ok(stopped)
         };
-        despite_hung_restore_command(&self.server, context, stop).await
+        despite_hung_restore_command(&self.server, context, || despite_catalog_lock(&self.server, context, &stop)).await
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -1,7 +1,8 @@
-//! Observes a standby that accepts no connections.
+//! Observes a standby that cannot be queried.
 //!
 //! PostgreSQL opens a standby only once it knows all running transactions. During a transaction with more than 64
-//! subtransactions, that needs further WAL from a primary. If none is left, only a promotion opens the server.
+//! subtransactions, that needs further WAL from a primary. If none is left, only a promotion opens the server. The same
+//! holds for a standby that has replayed a [lock on a system catalog](super::catalog_lock).
 
 use std::time::Duration;
 

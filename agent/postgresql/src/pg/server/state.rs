@@ -144,7 +144,7 @@ pub async fn is_waiting_for_wal(session: &PgSession) -> Result<bool, Fault> {
 }
 
 /// A standby's row in the primary's `pg_stat_replication`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WalSenderState {
     pub name: String,
     pub address: String,

@@ -8,7 +8,6 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use baton_model::outcome::Fault;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use tokio_postgres::error::SqlState;
 
 use super::ConnectedServer;
 use crate::{postgres::PgSession, postmaster::LocalPgServer};
@@ -32,14 +31,7 @@ static LAST_FAILURES: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::n
 /// Returns the newest subscription's OID without reading `pg_subscription`. `DROP SUBSCRIPTION` locks that even while
 /// its commit waits for a lost standby, so the vital state cannot depend on it.
 pub async fn find_newest_subscription(session: &PgSession) -> Result<Option<i64>, Fault> {
-    session.batch("SET lock_timeout = '200ms'").await?;
-    let newest = match session.row(NEWEST_QUERY, &[]).await {
-        // `VACUUM FULL` holds such a lock in the same way. Any OID is then possible, until the check has run.
-        Err(error) if error.state() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Some(u32::MAX.into()),
-        row => row?.get(0),
-    };
-    session.batch("RESET lock_timeout").await?;
-    Ok(newest)
+    Ok(session.row(NEWEST_QUERY, &[]).await?.get(0))
 }
 
 /// The subscriptions that have `synchronous_commit = off`.

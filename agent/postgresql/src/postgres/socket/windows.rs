@@ -1,6 +1,9 @@
 //! On Windows, PostgreSQL has no `peer` authentication, so servers are reached only over TCP.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use baton_agent_host::system::processes::ProcessInfo;
 use tokio_postgres::CancelToken;
@@ -16,6 +19,8 @@ pub struct PgSocketLogin {
     pub uid: u32,
     /// The process that listens on the socket.
     pub postmaster: Option<ProcessInfo>,
+    /// Replaces the server's `lock_timeout`. It applies only to the end of the login.
+    pub lock_timeout: Option<Duration>,
 }
 
 impl PgSession {

@@ -3,7 +3,7 @@
 use baton_encoding::truncate_bytes;
 
 use super::state::{PgServerState, ReplicationSlot, WalSender};
-use crate::replication::slots::MANAGED_PREFIX;
+use crate::{group::SAMPLE_BYTES_MAX, replication::slots::MANAGED_PREFIX};
 
 /// The numbers of entries that each list may keep, tried in turn.
 const LIMITS: [usize; 6] = [64, 32, 16, 8, 2, 0];
@@ -20,7 +20,14 @@ fn keep<T>(list: &mut Vec<T>, limit: usize, is_vital: impl Fn(&T) -> bool) -> us
 }
 
 impl PgServerState {
-    pub(super) fn shrink_until(&mut self, fits: impl Fn(&Self) -> bool) {
+    fn fits(&self) -> bool {
+        serde_json::to_vec(self).is_ok_and(|bytes| bytes.len() <= SAMPLE_BYTES_MAX)
+    }
+
+    pub fn shrink_to_fit(&mut self) {
+        if self.fits() {
+            return;
+        }
         let downstreams = self.replica.as_ref().map(|replica| replica.downstreams.clone()).unwrap_or_default();
         self.standbys.sort_by_key(|sender| !downstreams.contains(&sender.name));
         self.slots.sort_by_key(|slot| std::cmp::Reverse(slot.keeps));
@@ -38,7 +45,7 @@ impl PgServerState {
                 self.database_problems.clear();
                 self.not_checked.insert("settings, rules and databases".to_owned(), "too much to report".to_owned());
             }
-            if fits(self) {
+            if self.fits() {
                 return;
             }
         }

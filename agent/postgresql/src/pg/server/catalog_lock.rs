@@ -1,0 +1,96 @@
+//! Detects a lock on a system catalog that blocks the agent's logins or queries, and keeps it from blocking a step.
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use baton_agent_host::{
+    action::{ActionContext, PollBackoff},
+    system::processes::ProcessInfo,
+};
+use baton_model::{action::pg::PgServer, outcome::Fault};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::POLL_INTERVAL_MAX;
+use crate::postmaster::{LocalPgServer, Lsn};
+
+/// Below the default `deadlock_timeout`, so that a sample gives way before a client's transaction is aborted for it.
+pub const LOCK_TIMEOUT: Duration = Duration::from_millis(900);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a commit is watched before it counts as stalled.
+const STALL_THRESHOLD: Duration = Duration::from_secs(2);
+
+/// By data directory.
+static WAITING_LOGINS: Mutex<BTreeMap<PathBuf, ProcessInfo>> = Mutex::new(BTreeMap::new());
+
+pub fn lock_fault(server: &LocalPgServer) -> Fault {
+    let message = format!("{} cannot be queried, because a system catalog is locked", server.name);
+    Fault::new(
+        btn::SQL_BLOCKED,
+        message,
+        "Wait for the VACUUM FULL, REINDEX or LOCK on the primary, or end its session.",
+    )
+}
+
+/// Returns once the agent's login is seen to wait for a lock. Another user's login may wait for one in its own database.
+pub(super) async fn detect_waiting_login(server: &LocalPgServer, context: &ActionContext) -> Result<Fault, Fault> {
+    sleep(LOCK_TIMEOUT).await;
+    let own = format!(": {} postgres [local] ", server.owner);
+    loop {
+        let status = server.inspect(context.lookup_timeout()).await?;
+        if let Some(login) = status.waiting_logins().find(|login| login.command_line().contains(&own)) {
+            WAITING_LOGINS.lock().insert(server.data.clone(), login.clone());
+            return Ok(lock_fault(server));
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Fails while an earlier login still waits for a lock. Each such login keeps a connection slot even after its client
+/// has left, so further ones would take them all.
+pub(super) async fn wait_for_earlier_login(server: &LocalPgServer, context: &ActionContext) -> Result<(), Fault> {
+    let Some(login) = WAITING_LOGINS.lock().get(&server.data).cloned() else { return Ok(()) };
+    let (started, mut backoff) = (Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
+    while server.inspect_process(login.pid).await?.is_some_and(|current| current == login) {
+        if started.elapsed() >= LOCK_TIMEOUT || !backoff.pause(context).await {
+            return Err(lock_fault(server));
+        }
+    }
+    WAITING_LOGINS.lock().remove(&server.data);
+    Ok(())
+}
+
+/// Returns the LSN of the latest commit that no synchronous standby confirms, without a query.
+pub async fn find_stalled_commit(server: &LocalPgServer, context: &ActionContext) -> Result<Option<Lsn>, Fault> {
+    let mut waiting = server.inspect(context.lookup_timeout()).await?.waiting_commits();
+    let until = Instant::now() + STALL_THRESHOLD;
+    while !waiting.is_empty() && Instant::now() < until {
+        sleep(CHECK_INTERVAL).await;
+        let current = server.inspect(context.lookup_timeout()).await?.waiting_commits();
+        waiting.retain(|commit| current.contains(commit));
+    }
+    Ok(waiting.into_iter().map(|(_, lsn)| lsn).max())
+}
+
+/// Runs `work`, and runs it again if a sample finds a catalog locked meanwhile. It must then use no queries.
+pub async fn despite_catalog_lock<T, E, Work: Future<Output = Result<T, E>>>(
+    location: &PgServer,
+    context: &ActionContext,
+    work: impl Fn() -> Work,
+) -> Result<T, E> {
+    let started = Instant::now();
+    let lock = async {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            // If the server cannot be found, `work` reports that.
+            let server = LocalPgServer::find(location, context.lookup_timeout()).await;
+            if server.is_ok_and(|server| server.catalog_locked_since() > Some(started)) {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        result = work() => return result,
+        () = lock => {}
+    }
+    work().await
+}
