@@ -4,6 +4,9 @@
 released=99d06aab
 
 long='test(/(^|::)long::/)'
+# Of the long tests that start an installation, the release suite runs only these.
+chosen='test(/::release::/)'
+on_sql_server='binary(/^(availability_groups|persistent_chat_story|discovery)$/)'
 # These raise their priority, which would starve any other test.
 healed='binary(postgresql) & test(/^healing::/)'
 
@@ -36,6 +39,13 @@ run_healing_tests() (
 )
 
 run() { cargo fmt --all --check && run_tests "not $long"; }
+
+components() { run_tests "$long & not package(baton-system-tests)"; }
+
+# The parts "failovers" and "tsql" run the rest.
+scenarios() { run_tests "$chosen & not ($healed | $on_sql_server)"; }
+
+failovers() { run_healing_tests "$chosen & $healed"; }
 
 stories() { run_tests "$long & not ($healed | test(/::endurance::/))"; }
 
@@ -207,7 +217,7 @@ windows() {
         tests/e2e/wine/fencing "$built" &&
         tests/e2e/wine/sql-login &&
         export BATON_WINDOWS="$built" &&
-        run_tests 'test(=long::persistent_chat_scenario_passes_all_checks)' &&
+        run_tests 'test(=long::release::persistent_chat_scenario_passes_all_checks)' &&
         cargo crashes --only persistent-chat --party agent --moment before --jobs 1 || return
     cat <<'LEFT_OUT'
 skipped: the agent's other tests, which start bash, servers and Linux programs; and replacing a file that is
@@ -222,8 +232,12 @@ workflow() {
     actionlint .github/workflows/*.yml && pwsh -NoProfile -NonInteractive -File tests/e2e/windows/installer.ps1
 }
 
+tsql() { parse_statements_of "$chosen & $on_sql_server"; }
+
+syntax() { parse_statements_of "$on_sql_server & not test(/stopped_services|aborts_after/)"; }
+
 # Microsoft's package mssql-cli contains its T-SQL parser.
-tsql() {
+parse_statements_of() {
     folder=$PWD/target/scriptdom
     library=$folder/mssqlcli/mssqltoolsservice/bin/Microsoft.SqlServer.TransactSql.ScriptDom.dll
     install_conda pwsh:powershell || return
@@ -235,7 +249,7 @@ tsql() {
     : >"$BATON_SQL_STATEMENTS"
     # A resumed part would skip the tests whose statements it has just discarded.
     progress=
-    run_tests 'binary(/^(availability_groups|persistent_chat_story|discovery)$/) & not test(/stopped_services|aborts_after/)' &&
+    run_tests "$1" &&
         pwsh -NoProfile -NonInteractive -File tests/fakes/sqlserver/parse-statements.ps1 "$library" "$BATON_SQL_STATEMENTS"
 }
 
@@ -287,7 +301,14 @@ entries() { cargo sim --entries; }
 mutations() { cargo sim --mutations; }
 model() { cargo model; }
 bounded() { cargo model --bounded; }
-crashes() { tests/setup && cargo crashes --sample ${progress:+--results "$progress.cells" --resume}; }
+runbooks() { tests/setup && cargo crashes --sample; }
+
+crashes() {
+    tests/setup && cargo crashes --sample ${progress:+--results "$progress.cells" --resume} \
+        --only avaya-pom/switchover --only genesys-framework/failover --only horizon-daas/promote-tenant \
+        --only mariadb/switchover --only persistent-chat/failover --only postgresql/failover \
+        --only teradata-data-mover/failover
+}
 
 matrix() {
     tests/setup && mkdir -p "$evidence" &&

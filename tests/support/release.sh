@@ -9,7 +9,7 @@ source_digest() {
     case $1 in
     run) set -- . ;;
     # These execute or package the manual.
-    stories | healing | servers | fleet | systems | web) set -- . ':!tests/*.md' ':!CONTRIBUTING.md' ':!ARCHITECTURE.md' ;;
+    components | scenarios | failovers | systems | web) set -- . ':!tests/*.md' ':!CONTRIBUTING.md' ':!ARCHITECTURE.md' ;;
     *) set -- . ':!*.md' ;;
     esac
     git ls-files -z --cached --others --exclude-standard -- "$@" | LC_ALL=C sort -zu |
@@ -79,10 +79,21 @@ release() {
         echo "part $part"
         digest=$(source_digest "$part")
         begun=$(date +%s)
+        export BATON_INSTALLATIONS="$evidence/$part.$digest.installations"
+        touch "$BATON_INSTALLATIONS" || return
         if (progress=$evidence/$part.$digest && "$part"); then result=passed; else result=FAILED; fi
         echo "$part $result $(($(date +%s) - begun)) $digest" >>"$results"
     done
-    summarize_release "$@"
+    summarize_release "$@" && check_release_budget "$@"
+}
+
+check_release_budget() {
+    for part; do
+        shift
+        list=$evidence/$part.$(source_digest "$part").installations
+        if [ "$part" = run ]; then check_budget 'The part "run"' "$run_budget" "$list" || return; else set -- "$@" "$list"; fi
+    done
+    check_budget 'The parts other than "run"' "$release_budget" "$@"
 }
 
 summarize_release() {

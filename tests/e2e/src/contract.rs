@@ -96,7 +96,10 @@ pub enum Case {
 }
 
 /// Declares the contract's cases as long tests. The argument is an async function that checks a [`Case`].
-/// `except lost_database` is for a lab that has this case among its short tests.
+///
+/// Each replication technology runs all cases once. Its other variants and versions take `move_and_failover`.
+/// `except lost_database` is for a lab that has this case among its short tests. `release lost_host` puts that case,
+/// which ends with a planned move, into the release suite.
 #[macro_export]
 macro_rules! contract_tests {
     ($check:ident) => {
@@ -105,15 +108,42 @@ macro_rules! contract_tests {
     ($check:ident, except lost_database) => {
         $crate::contract_tests!($check;);
     };
+    ($check:ident, release lost_host) => {
+        $crate::contract_tests!(@cases $check; lost_database: $crate::contract::Case::Failover($crate::contract::Loss::Server),);
+        $crate::contract_tests!(@release $check);
+    };
+    ($check:ident, except lost_database, release lost_host) => {
+        $crate::contract_tests!(@cases $check;);
+        $crate::contract_tests!(@release $check);
+    };
+    ($check:ident, move_and_failover) => {
+        $crate::table_tests! {
+            mod cases => $check;
+            there_and_back: $crate::contract::Case::ThereAndBack,
+            lost_host: $crate::contract::Case::Failover($crate::contract::Loss::Host),
+        }
+    };
     ($check:ident; $($rows:tt)*) => {
+        $crate::contract_tests!(@cases $check; $($rows)* lost_host: $crate::contract::Case::Failover($crate::contract::Loss::Host),);
+    };
+    (@cases $check:ident; $($rows:tt)*) => {
         $crate::table_tests! {
             mod cases => $check;
             there_and_back: $crate::contract::Case::ThereAndBack,
             $($rows)*
-            lost_host: $crate::contract::Case::Failover($crate::contract::Loss::Host),
             returned_standby: $crate::contract::Case::ReturnedStandby,
             returned_primary: $crate::contract::Case::ReturnedPrimary,
             aborts_after_transfer: $crate::contract::Case::AbortsAfterTransfer,
+        }
+    };
+    (@release $check:ident) => {
+        mod long {
+            mod release {
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn lost_host() {
+                    super::super::$check($crate::contract::Case::Failover($crate::contract::Loss::Host)).await;
+                }
+            }
         }
     };
 }

@@ -1,6 +1,6 @@
 //! Table-driven tests that generate one test per case.
 
-/// Declares a module with one async test per case, and optionally a constant that lists the cases. Each test calls the
+/// Declares a module with one async test per case. Each test calls the
 /// given check function with its case. They are long tests, because each builds a whole installation.
 #[macro_export]
 macro_rules! table_tests {
@@ -20,16 +20,5 @@ macro_rules! table_tests {
                 )+
             }
         }
-    };
-    (
-        $(#[$doc:meta])*
-        const $table:ident: $case:ty;
-        mod $module:ident => $check:ident;
-        $($name:ident: $value:expr,)+
-    ) => {
-        $(#[$doc])*
-        const $table: &[$case] = &[$($value),+];
-
-        $crate::table_tests! { mod $module => $check; $($name: $value,)+ }
     };
 }

@@ -110,8 +110,8 @@ mod long {
         chat.group_file.write(&original).expect("written");
         chat.group_file.apply(&chat.cluster, "a test").expect("applied");
 
-        // Make the backup file share unavailable, as if its site had been lost. Before the run changes anything, it must
-        // show which backups are missing and ask the operator to decide.
+        // Make the backup file share unavailable, as if its site had been lost. Before the run changes anything, it
+        // must show which backups are missing and ask the operator to decide.
         let (share, away) = (chat.share(), chat.fleet.directory().join("away"));
         fs::rename(&share, &away).expect("the share goes");
         let failover =
@@ -166,15 +166,19 @@ mod long {
         );
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn persistent_chat_scenario_passes_all_checks() {
-        let directory = tempfile::tempdir().expect("a folder");
-        let mut chat = build(directory.path(), true).await;
-        let mut reporter = ScenarioReporter::new("persistent-chat");
-        story::persistent_chat::run_scenario(&mut chat, &mut reporter, RunOutputVerbosity::Quiet)
-            .await
-            .expect("the scenario completes");
-        assert!(reporter.finish(), "{}", reporter.record.table());
-        assert_eq!(reporter.record.runs.len(), 3, "{}", reporter.record.table());
+    mod release {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn persistent_chat_scenario_passes_all_checks() {
+            let directory = tempfile::tempdir().expect("a folder");
+            let mut chat = build(directory.path(), true).await;
+            let mut reporter = ScenarioReporter::new("persistent-chat");
+            story::persistent_chat::run_scenario(&mut chat, &mut reporter, RunOutputVerbosity::Quiet)
+                .await
+                .expect("the scenario completes");
+            assert!(reporter.finish(), "{}", reporter.record.table());
+            assert_eq!(reporter.record.runs.len(), 3, "{}", reporter.record.table());
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Tests Genesys Framework and Avaya POM against the contract of all products.
+//! Runs the whole contract for availability groups on Genesys Framework, and a move on Avaya POM.
 
 use anyhow::{Result, ensure};
 use baton_lab::{
@@ -35,32 +35,48 @@ mod of_genesys {
     baton_system_tests::application_tests!(check_genesys);
 }
 
-// POM has no failover.
-table_tests! {
-    mod of_pom => check_pom;
-    there_and_back: Case::ThereAndBack,
-    aborts_after_transfer: Case::AbortsAfterTransfer,
-    stopped_services: Case::StoppedServices,
-    drill: Case::Drill,
-}
-
 table_tests! {
     mod genesys_rejoin => check_genesys_rejoin;
     not_joined: ReplicaFault::NotJoined,
     suspect: ReplicaFault::Suspect,
-    lost_file: ReplicaFault::LostFile,
-}
-
-table_tests! {
-    mod pom_rejoin => check_pom_rejoin;
-    not_joined: ReplicaFault::NotJoined,
-    suspect: ReplicaFault::Suspect,
-    lost_file: ReplicaFault::LostFile,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn genesys_is_protected_again_after_lost_database() {
     check_genesys(Case::Failover(Loss::Server)).await;
+}
+
+mod long {
+    use super::*;
+
+    /// POM has its own runbook for drills.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn pom_drill_goes_there_and_back() {
+        check_pom(Case::Drill).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn pom_rejoin_recreates_lost_database_through_a_share() {
+        let mut site = Pom::start().await;
+        pom::db2(&site.lab).inject(ReplicaFault::LostFile);
+        let operator = GroupCliRunner { cluster: &site.lab.cluster, group: pom_lab::GROUP };
+        let rejoin = ["run", pom_lab::GROUP, "rejoin", "-i", "member=db2", "--accept-data-loss=pom"];
+        operator.assert_refused(&rejoin, "Set vars.share");
+        let share = format!("vars: {{ databases: [pom], share: {}/ }}", site.directory.path().display());
+        site.lab.group_file.apply_overrides(&site.lab.cluster, &share).expect("a share");
+        operator.run_to(&rejoin, "succeeded");
+        site.check_replicates_from(0).await.expect("db2 replicates");
+        wait_until_healthy(site.cluster(), pom_lab::GROUP);
+    }
+
+    mod release {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn pom_is_protected_again_after_each_move() {
+            check_pom(Case::ThereAndBack).await;
+        }
+    }
 }
 
 async fn check_genesys(case: Case) {
@@ -78,19 +94,6 @@ async fn check_genesys_rejoin(fault: ReplicaFault) {
     genesys::operator(&site.lab).run_to(&rejoin, "succeeded");
     site.check_replicates_from(0).await.expect("site 2 replicates");
     wait_until_healthy(site.cluster(), NAME);
-}
-
-async fn check_pom_rejoin(fault: ReplicaFault) {
-    let mut site = Pom::start().await;
-    pom::db2(&site.lab).inject(fault);
-    let operator = GroupCliRunner { cluster: &site.lab.cluster, group: pom_lab::GROUP };
-    let rejoin = ["run", pom_lab::GROUP, "rejoin", "-i", "member=db2", "--accept-data-loss=pom"];
-    operator.assert_refused(&rejoin, "Set vars.share");
-    let share = format!("vars: {{ databases: [pom], share: {}/ }}", site.directory.path().display());
-    site.lab.group_file.apply_overrides(&site.lab.cluster, &share).expect("a share");
-    operator.run_to(&rejoin, "succeeded");
-    site.check_replicates_from(0).await.expect("db2 replicates");
-    wait_until_healthy(site.cluster(), pom_lab::GROUP);
 }
 
 /// The configuration of every availability group, and the owners of the primary's databases.
@@ -231,11 +234,6 @@ impl ProductLab for Pom {
 
     fn apply_overrides(&self, overrides: &str) -> Result<()> {
         self.lab.group_file.apply_overrides(&self.lab.cluster, overrides)
-    }
-
-    fn services(&self) -> Vec<LabService> {
-        let all = [("pom2", pom_lab::SERVICE), ("pom1", pom_lab::SERVICE), ("pomdb2", SERVICE), ("pomdb1", SERVICE)];
-        all.map(|(machine, name)| LabService::on(self.lab.fleet.machine(machine), name)).into()
     }
 
     async fn settings(&self) -> Result<String> {

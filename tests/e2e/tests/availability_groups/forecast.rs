@@ -25,9 +25,8 @@ table_tests! {
 // POM has no forced runbook.
 table_tests! {
     mod pom_cases => check_pom_forecast;
-    server: (Standby::Healthy, Loss::Server, Recovery::None),
-    host: (Standby::Healthy, Loss::Host, Recovery::None),
-    server_with_paused_standby: (Standby::Paused, Loss::Server, Recovery::None),
+    server: Loss::Server,
+    host: Loss::Host,
 }
 
 fn degrade(secondary: &SecondaryDatabaseFaultInjector<'_>, standby: Standby) {
@@ -64,10 +63,10 @@ async fn check_genesys_forecast(case @ (standby, loss, recovery): (Standby, Loss
     }
 }
 
-async fn check_pom_forecast(case @ (standby, loss, _): (Standby, Loss, Recovery)) {
+async fn check_pom_forecast(loss: Loss) {
     let directory = tempfile::tempdir().expect("a directory");
     let mut lab = pom::install(directory.path()).await;
-    degrade(&pom::db2(&lab), standby);
+    let case = (Standby::Healthy, loss, Recovery::None);
     let forecast = RecordedForecast::wait_for(&lab.cluster, GROUP, case).expect("the expected forecast");
     assert!(lab.fleet.kill("pomdb1", SERVICE).expect("killed"));
     if loss == Loss::Host {

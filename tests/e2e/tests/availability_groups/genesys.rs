@@ -27,18 +27,11 @@ const FAILOVER: [&str; 3] = ["failover", NAME, ACCEPT_DATA_LOSS];
 pub const SWITCHBACK: [&str; 3] = ["run", NAME, "switchback"];
 const RESEED: [&str; 3] = ["run", NAME, "reseed"];
 
+// Each row holds a fault that refuses a forced failover, and the fix that the error must suggest.
 table_tests! {
-    /// Test cases for a forced failover. The first field is the replica fault to inject. The second is set if Baton
-    /// must refuse the failover, and holds the fix that the error must suggest.
-    const CASES: (ReplicaFault, Option<&str>);
     mod forced_failover => check_forced_failover;
-    suspended: (ReplicaFault::Suspended, None),
-    send_stalled: (ReplicaFault::SendStalled, None),
-    disconnected: (ReplicaFault::Disconnected, None),
-    suspect: (ReplicaFault::Suspect, Some("SET HADR OFF")),
-    frozen: (ReplicaFault::Frozen, Some("restart it if it hangs")),
-    not_joined: (ReplicaFault::NotJoined, None),
-    stopped: (ReplicaFault::Stopped, Some("Start SQL Server")),
+    suspect: (ReplicaFault::Suspect, "SET HADR OFF"),
+    frozen: (ReplicaFault::Frozen, "restart it if it hangs"),
 }
 
 /// Installs a simulated Genesys Framework and starts it at site 1.
@@ -91,10 +84,8 @@ async fn install_with_load(directory: &Path) -> GenesysInstallation {
     lab
 }
 
-/// Checks that a forced failover succeeds despite the replica fault, once the operator accepts data loss. If `remedy`
-/// is set, Baton must first refuse the failover and suggest that fix. The failover must succeed after the fix is
-/// applied.
-async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
+/// Checks that a forced failover is refused with `remedy`, and succeeds once that is applied.
+async fn check_forced_failover((fault, remedy): (ReplicaFault, &str)) {
     let directory = tempfile::tempdir().expect("a directory");
     let lab = install_with_load(directory.path()).await;
     let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
@@ -104,19 +95,18 @@ async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
     operator.wait_for_assessment("site2", assessment, reason);
     lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
 
-    if let Some(remedy) = remedy {
-        operator.assert_refused(&FAILOVER, remedy);
-        match fault {
-            ReplicaFault::Suspect => secondary.inject(ReplicaFault::NotJoined),
-            _ => secondary.repair(fault).await,
-        }
-        poll_until(WAIT_TIMEOUT, "plan without a refusal", || {
-            let warnings = lab.cluster.json(&["plan", NAME, "failover"])?["warnings"].to_string();
-            ensure!(!warnings.contains("BTN-0106"), "{warnings}");
-            Ok(())
-        })
-        .expect("the repair takes effect");
+    operator.assert_refused(&FAILOVER, remedy);
+    match fault {
+        ReplicaFault::Suspect => secondary.inject(ReplicaFault::NotJoined),
+        _ => secondary.repair(fault).await,
     }
+    poll_until(WAIT_TIMEOUT, "plan without a refusal", || {
+        let warnings = lab.cluster.json(&["plan", NAME, "failover"])?["warnings"].to_string();
+        ensure!(!warnings.contains("BTN-0106"), "{warnings}");
+        Ok(())
+    })
+    .expect("the repair takes effect");
+
     operator.run_to(&FAILOVER, "succeeded");
     assert_serving(&lab, GenesysSite::Two);
 }
@@ -237,62 +227,6 @@ mod long {
         operator(&lab).assert_refused(&SWITCHBACK, "Set REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT to 0");
     }
 
-    /// Despite its name, the `switchback` runbook performs every planned switchover of Genesys Framework, in either
-    /// direction.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn switchback_to_unhealthy_secondary_leaves_services_running() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let lab = install_with_load(directory.path()).await;
-        let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
-        let stops =
-            || lab.genesys.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
-
-        for &(fault, _) in CASES {
-            eprintln!("{fault:?}");
-            operator.wait_for_assessment("site2", "ready", "");
-            secondary.inject(fault);
-            let (assessment, reason) = fault.expected_status();
-            operator.wait_for_assessment("site2", assessment, reason);
-            operator.wait_for_alert("standby/site2");
-            operator.assert_refused(&["failover", NAME], "BTN-0");
-            match fault {
-                ReplicaFault::SendStalled => abort_switchback_at(&lab, &[], "Wait until node2 is Synchronized"),
-                ReplicaFault::Disconnected => abort_switchback_at(&lab, &[], "Wait until node1 is Synchronized"),
-                // No sample shows that a frozen instance has no writes of its own.
-                ReplicaFault::Frozen => abort_switchback_at(&lab, &[ACCEPT_DATA_LOSS], "Check that node2 is Secondary"),
-                ReplicaFault::Suspect | ReplicaFault::NotJoined => {
-                    operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
-                }
-                // For a stopped SQL Server instance, test a failover instead of a switchback. A switchback would simply
-                // start the instance.
-                ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
-                // The suspended replica is tested after this loop.
-                ReplicaFault::Suspended => {}
-                ReplicaFault::RedoStalled | ReplicaFault::LostFile => unreachable!("not in this table"),
-            }
-            assert_eq!(stops(), 0);
-            assert_serving(&lab, GenesysSite::One);
-            match fault {
-                ReplicaFault::NotJoined => {
-                    drop(operator.run_to(&[&RESEED[..], &["-i", "databases=logs1"]].concat(), "succeeded"))
-                }
-                _ => secondary.repair(fault).await,
-            }
-        }
-
-        // A switchback resumes data movement for a suspended database before it stops any service.
-        operator.wait_for_assessment("site2", "ready", "");
-        secondary.inject(ReplicaFault::Suspended);
-        operator.wait_for_assessment("site2", "not_ready", "suspended");
-        refuse_next_failover(lab.genesys.instances.control(), "NODE2");
-        // The run ends as "aborted" rather than "rolled back", because resuming data movement and taking backups cannot be
-        // undone.
-        operator.run_to(&SWITCHBACK, "aborted");
-        assert_serving(&lab, GenesysSite::One);
-        operator.wait_for_alert("rollback");
-        operator.wait_for_assessment("site2", "ready", "");
-    }
-
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn switchback_after_abort_writes_new_backup_files() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -303,31 +237,6 @@ mod long {
         node2(&lab, "logs1").repair(ReplicaFault::SendStalled).await;
         operator(&lab).run_to(&SWITCHBACK, "succeeded");
         assert_serving(&lab, GenesysSite::Two);
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn switchback_discards_unreplicated_writes_only_if_loss_is_accepted() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let lab = install(directory.path()).await;
-        let (operator, control) = (operator(&lab), lab.genesys.instances.control());
-        let config = lab.genesys.database(GenesysSite::One, "config");
-        writer::prepare(&config).await.expect("a table");
-        node2(&lab, "config").inject(ReplicaFault::SendStalled);
-        let client = SqlServerWriter::start(vec![config], Duration::from_millis(25));
-        client.wait_for_writes(3, WAIT_TIMEOUT).await.expect("writes");
-        let acknowledged = client.stop().await.acknowledged;
-        lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
-        operator.run_to(&FAILOVER, "succeeded");
-        control.heal().expect("healed");
-        lab.genesys.fleet.service("node1", SERVICE, "start").await.expect("started");
-
-        operator.assert_refused(&SWITCHBACK, "--accept-data-loss");
-        operator.assert_refused(&RESEED, "--accept-data-loss");
-        operator.wait_for_assessment("site1", "not_ready", "");
-        assert!(acknowledged.is_subset(&writer::hardened(control, "NODE1", "config").expect("the rows")));
-
-        operator.run_to(&[&SWITCHBACK[..], &[ACCEPT_DATA_LOSS]].concat(), "succeeded");
-        assert_serving(&lab, GenesysSite::One);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -422,5 +331,100 @@ mod long {
             worst["name"] == "config" && worst["loss"].to_string().contains("not in the availability group"),
             "{worst}"
         );
+    }
+
+    mod release {
+        use super::*;
+
+        /// Despite its name, the `switchback` runbook performs every planned switchover of Genesys Framework, in either
+        /// direction.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn switchback_to_unhealthy_secondary_leaves_services_running() {
+            let directory = tempfile::tempdir().expect("a directory");
+            let lab = install_with_load(directory.path()).await;
+            let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
+            let stops =
+                || lab.genesys.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
+
+            for fault in [
+                ReplicaFault::Suspended,
+                ReplicaFault::SendStalled,
+                ReplicaFault::Disconnected,
+                ReplicaFault::Suspect,
+                ReplicaFault::Frozen,
+                ReplicaFault::NotJoined,
+                ReplicaFault::Stopped,
+            ] {
+                eprintln!("{fault:?}");
+                operator.wait_for_assessment("site2", "ready", "");
+                secondary.inject(fault);
+                let (assessment, reason) = fault.expected_status();
+                operator.wait_for_assessment("site2", assessment, reason);
+                operator.wait_for_alert("standby/site2");
+                operator.assert_refused(&["failover", NAME], "BTN-0");
+                match fault {
+                    ReplicaFault::SendStalled => abort_switchback_at(&lab, &[], "Wait until node2 is Synchronized"),
+                    ReplicaFault::Disconnected => abort_switchback_at(&lab, &[], "Wait until node1 is Synchronized"),
+                    // No sample shows that a frozen instance has no writes of its own.
+                    ReplicaFault::Frozen => {
+                        abort_switchback_at(&lab, &[ACCEPT_DATA_LOSS], "Check that node2 is Secondary")
+                    }
+                    ReplicaFault::Suspect | ReplicaFault::NotJoined => {
+                        operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
+                    }
+                    // For a stopped SQL Server instance, test a failover instead of a switchback. A switchback would
+                    // simply start the instance.
+                    ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
+                    // The suspended replica is tested after this loop.
+                    ReplicaFault::Suspended => {}
+                    ReplicaFault::RedoStalled | ReplicaFault::LostFile => unreachable!("not in this table"),
+                }
+                assert_eq!(stops(), 0);
+                assert_serving(&lab, GenesysSite::One);
+                match fault {
+                    ReplicaFault::NotJoined => {
+                        drop(operator.run_to(&[&RESEED[..], &["-i", "databases=logs1"]].concat(), "succeeded"))
+                    }
+                    _ => secondary.repair(fault).await,
+                }
+            }
+
+            // A switchback resumes data movement for a suspended database before it stops any service.
+            operator.wait_for_assessment("site2", "ready", "");
+            secondary.inject(ReplicaFault::Suspended);
+            operator.wait_for_assessment("site2", "not_ready", "suspended");
+            refuse_next_failover(lab.genesys.instances.control(), "NODE2");
+            // The run ends as "aborted" rather than "rolled back", because resuming data movement and taking backups
+            // cannot be undone.
+            operator.run_to(&SWITCHBACK, "aborted");
+            assert_serving(&lab, GenesysSite::One);
+            operator.wait_for_alert("rollback");
+            operator.wait_for_assessment("site2", "ready", "");
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn switchback_discards_unreplicated_writes_only_if_loss_is_accepted() {
+            let directory = tempfile::tempdir().expect("a directory");
+            let lab = install(directory.path()).await;
+            let (operator, control) = (operator(&lab), lab.genesys.instances.control());
+            let config = lab.genesys.database(GenesysSite::One, "config");
+            writer::prepare(&config).await.expect("a table");
+            node2(&lab, "config").inject(ReplicaFault::SendStalled);
+            let client = SqlServerWriter::start(vec![config], Duration::from_millis(25));
+            client.wait_for_writes(3, WAIT_TIMEOUT).await.expect("writes");
+            let acknowledged = client.stop().await.acknowledged;
+            lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
+            operator.run_to(&FAILOVER, "succeeded");
+            control.heal().expect("healed");
+            lab.genesys.fleet.service("node1", SERVICE, "start").await.expect("started");
+
+            operator.assert_refused(&SWITCHBACK, "--accept-data-loss");
+            operator.assert_refused(&RESEED, "--accept-data-loss");
+            operator.wait_for_assessment("site1", "not_ready", "");
+            assert!(acknowledged.is_subset(&writer::hardened(control, "NODE1", "config").expect("the rows")));
+
+            operator.run_to(&[&SWITCHBACK[..], &[ACCEPT_DATA_LOSS]].concat(), "succeeded");
+            assert_serving(&lab, GenesysSite::One);
+        }
     }
 }

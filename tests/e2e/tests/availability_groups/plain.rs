@@ -15,10 +15,7 @@ use baton_lab::{
         writer,
     },
 };
-use baton_system_tests::{
-    contract::{self, Case, LabService, Loss, ProductLab},
-    contract_tests,
-};
+use baton_system_tests::contract::{self, Case, Loss, ProductLab};
 use baton_test_kit::poll::poll_until;
 use tempfile::TempDir;
 
@@ -33,24 +30,10 @@ pub const INSTANCES: [&str; 2] = ["SQL1", "SQL2"];
 const HOSTS: [&str; 2] = ["sql1", "sql2"];
 const PASSWORD: &str = "Secret-1";
 
-mod without_cluster {
-    use super::*;
-
-    contract_tests!(check_without_cluster, except lost_database);
-    baton_system_tests::application_tests!(check_without_cluster);
-}
-
-mod in_windows_cluster {
-    use super::*;
-
-    contract_tests!(check_in_windows_cluster);
-    baton_system_tests::application_tests!(check_in_windows_cluster);
-}
-
 /// The old primary returns writable, and rejoin must demote it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_without_cluster_is_protected_again_after_lost_database() {
-    check_without_cluster(Case::Failover(Loss::Server)).await;
+    check_failover_and_move(AvailabilityGroupClusterType::None, Loss::Server).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,6 +56,11 @@ async fn returned_primary_without_cluster_is_taken_offline_with_its_data() -> Re
 
 mod long {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn group_in_windows_cluster_is_protected_again_after_lost_host() {
+        check_failover_and_move(AvailabilityGroupClusterType::Wsfc, Loss::Host).await;
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn failover_returns_to_fenced_primary_without_cluster() -> Result<()> {
@@ -100,22 +88,10 @@ fn wait_until_first_replica_is_fenced(lab: &PlainLab) -> Result<()> {
     })
 }
 
-async fn check_without_cluster(case: Case) {
-    let mut lab = PlainLab::start(AvailabilityGroupClusterType::None).await.expect("a lab");
-    // After this case the secondary has the newer configuration, and would ignore a switchover's change of its mode.
-    // The product's page lists that limit.
-    if matches!(case, Case::ReturnedPrimary) {
-        let master = SqlServerEndpoint { database: "master".to_owned(), ..lab.database(0) };
-        let statement =
-            "ALTER AVAILABILITY GROUP [Orders] MODIFY REPLICA ON N'SQL2' WITH (AVAILABILITY_MODE = SYNCHRONOUS_COMMIT)";
-        master.connect().await.expect("a session").run(statement).await.expect("a synchronous secondary");
-    }
-    contract::check(&mut lab, case).await.expect("the contract holds");
-}
-
-async fn check_in_windows_cluster(case: Case) {
-    let mut lab = PlainLab::start(AvailabilityGroupClusterType::Wsfc).await.expect("a lab");
-    contract::check(&mut lab, case).await.expect("the contract holds");
+/// The contract's other cases run on Genesys Framework.
+async fn check_failover_and_move(cluster_type: AvailabilityGroupClusterType, loss: Loss) {
+    let mut lab = PlainLab::start(cluster_type).await.expect("a lab");
+    contract::check(&mut lab, Case::Failover(loss)).await.expect("the contract holds");
 }
 
 pub struct PlainLab {
@@ -242,10 +218,6 @@ impl ProductLab for PlainLab {
 
     fn apply_overrides(&self, overrides: &str) -> Result<()> {
         self.group_file.apply_overrides(&self.cluster, overrides)
-    }
-
-    fn services(&self) -> Vec<LabService> {
-        HOSTS.map(|host| LabService::on(self.fleet.machine(host), SERVICE)).into()
     }
 
     async fn settings(&self) -> Result<String> {

@@ -152,8 +152,8 @@ mod long {
         assert_serving(&pom, "POMDB1").await;
         operator.wait_for_alert("rollback");
 
-        // Add a step that fails after the SQL Server failover. The rollback must then move the database back to db1, which
-        // suspends data movement on db2.
+        // Add a step that fails after the SQL Server failover. The rollback must then move the database back to db1,
+        // which suspends data movement on db2.
         let failing = r#"
         hooks:
           fence:
@@ -171,55 +171,6 @@ mod long {
         operator.run_to(&[&RESUME[..], &["-i", "member=db2"]].concat(), "succeeded");
         operator.wait_for_assessment("db2", "ready", "");
         assert_serving(&pom, "POMDB1").await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn diverged_replica_is_resumed_only_if_data_loss_accepted() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pom = install(directory.path()).await;
-        let (operator, control) = (GroupCliRunner { cluster: &pom.cluster, group: GROUP }, pom.instances.control());
-
-        // Simulate an administrator who bypasses Baton and forces a failover to a replica that is missing acknowledged
-        // writes.
-        db2(&pom).inject(ReplicaFault::Suspended);
-        let client = pom.start_writer();
-        client.wait_for_writes(5, WAIT_TIMEOUT).await.expect("writes");
-        let acknowledged = client.stop().await.acknowledged;
-        pom.fleet.kill("pomdb1", SERVICE).expect("killed");
-        let master = SqlServerEndpoint { database: "master".to_owned(), user: "baton".to_owned(), ..pom.database(1) };
-        let mut session = master.connect().await.expect("a session");
-        session.run("ALTER AVAILABILITY GROUP [POM] FORCE_FAILOVER_ALLOW_DATA_LOSS").await.expect("forced");
-        poll_until(WAIT_TIMEOUT, "new primary", || {
-            ensure!(control.world()?.accepts_writes("POMDB2", DATABASE));
-            Ok(())
-        })
-        .expect("POMDB2 is primary");
-        pom.fleet.service("pomdb1", SERVICE, "start").await.expect("started");
-        poll_until(WAIT_TIMEOUT, "suspended copy", || {
-            let world = control.world()?;
-            let copy = world.database("POMDB1", DATABASE).and_then(|database| database.hadr.as_ref());
-            ensure!(copy.is_some_and(|copy| copy.suspended.is_some()));
-            Ok(())
-        })
-        .expect("POMDB1 is a secondary");
-
-        operator.wait_for_alert("drift");
-
-        // Run a switchover so that Baton records the new primary that the administrator chose. The switchover must not
-        // resume data movement on the old primary, because its data has diverged.
-        operator.run_to(&STOP, "succeeded");
-        let switchover = [&SWITCHOVER[..], &["-i", "pom_runs=false", "--override", "moved=a test"]].concat();
-        operator.assert_refused(&[&switchover[..], &["-i", "resume=true"]].concat(), "resume-data-movement");
-        operator.run_to(&switchover, "succeeded");
-        operator.run_to(&STOP, "succeeded");
-        let resume = [&RESUME[..], &["-i", "member=db1"]].concat();
-        operator.assert_refused(&resume, "--accept-data-loss");
-        operator.wait_for_assessment("db1", "not_ready", "discards writes");
-        assert!(acknowledged.is_subset(&writer::hardened(control, "POMDB1", DATABASE).expect("the rows")));
-
-        operator.run_to(&[&resume[..], &["--accept-data-loss=pom"]].concat(), "succeeded");
-        operator.wait_for_assessment("db1", "ready", "");
-        assert_serving(&pom, "POMDB2").await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -292,5 +243,59 @@ mod long {
         wait_until_healthy(&pom.cluster, GROUP);
         pom.fleet.service("pom1", POM_SERVICE, "stop").await.expect("stopped");
         wait_for_service(&pom.cluster, GROUP, "degraded", "pom1");
+    }
+
+    mod release {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn diverged_replica_is_resumed_only_if_data_loss_accepted() {
+            let directory = tempfile::tempdir().expect("a directory");
+            let pom = install(directory.path()).await;
+            let (operator, control) = (GroupCliRunner { cluster: &pom.cluster, group: GROUP }, pom.instances.control());
+
+            // Simulate an administrator who bypasses Baton and forces a failover to a replica that is missing
+            // acknowledged writes.
+            db2(&pom).inject(ReplicaFault::Suspended);
+            let client = pom.start_writer();
+            client.wait_for_writes(5, WAIT_TIMEOUT).await.expect("writes");
+            let acknowledged = client.stop().await.acknowledged;
+            pom.fleet.kill("pomdb1", SERVICE).expect("killed");
+            let master =
+                SqlServerEndpoint { database: "master".to_owned(), user: "baton".to_owned(), ..pom.database(1) };
+            let mut session = master.connect().await.expect("a session");
+            session.run("ALTER AVAILABILITY GROUP [POM] FORCE_FAILOVER_ALLOW_DATA_LOSS").await.expect("forced");
+            poll_until(WAIT_TIMEOUT, "new primary", || {
+                ensure!(control.world()?.accepts_writes("POMDB2", DATABASE));
+                Ok(())
+            })
+            .expect("POMDB2 is primary");
+            pom.fleet.service("pomdb1", SERVICE, "start").await.expect("started");
+            poll_until(WAIT_TIMEOUT, "suspended copy", || {
+                let world = control.world()?;
+                let copy = world.database("POMDB1", DATABASE).and_then(|database| database.hadr.as_ref());
+                ensure!(copy.is_some_and(|copy| copy.suspended.is_some()));
+                Ok(())
+            })
+            .expect("POMDB1 is a secondary");
+
+            operator.wait_for_alert("drift");
+
+            // Run a switchover so that Baton records the new primary that the administrator chose. The switchover must
+            // not resume data movement on the old primary, because its data has diverged.
+            operator.run_to(&STOP, "succeeded");
+            let switchover = [&SWITCHOVER[..], &["-i", "pom_runs=false", "--override", "moved=a test"]].concat();
+            operator.assert_refused(&[&switchover[..], &["-i", "resume=true"]].concat(), "resume-data-movement");
+            operator.run_to(&switchover, "succeeded");
+            operator.run_to(&STOP, "succeeded");
+            let resume = [&RESUME[..], &["-i", "member=db1"]].concat();
+            operator.assert_refused(&resume, "--accept-data-loss");
+            operator.wait_for_assessment("db1", "not_ready", "discards writes");
+            assert!(acknowledged.is_subset(&writer::hardened(control, "POMDB1", DATABASE).expect("the rows")));
+
+            operator.run_to(&[&resume[..], &["--accept-data-loss=pom"]].concat(), "succeeded");
+            operator.wait_for_assessment("db1", "ready", "");
+            assert_serving(&pom, "POMDB2").await;
+        }
     }
 }

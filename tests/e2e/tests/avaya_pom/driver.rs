@@ -19,10 +19,10 @@ use baton_test_kit::poll::poll_until;
 pub const RUN_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Builds an Avaya POM test environment with short timings.
-pub async fn pom(directory: &Path, suspends: bool) -> AvayaPomLab {
+pub async fn pom(directory: &Path) -> AvayaPomLab {
     let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
     let binaries = BatonBinaries::locate().expect("the programs");
-    let setting = AvayaPomLabOptions { suspends, timing: world::SimulationTimings::quick(), warm_up_ms: 5 };
+    let setting = AvayaPomLabOptions { suspends: true, timing: world::SimulationTimings::quick(), warm_up_ms: 5 };
     AvayaPomLab::build(directory, helper, binaries, &setting, |_| {}).await.expect("build the test environment")
 }
 

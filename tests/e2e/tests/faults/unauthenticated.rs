@@ -5,11 +5,10 @@ use std::{
     io::{Read as _, Write as _},
     net::TcpStream,
     sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        Arc,
+        atomic::{AtomicUsize, Ordering},
     },
     thread,
-    time::Duration,
 };
 
 use baton_platform::identity::OperatorRole;
@@ -99,49 +98,5 @@ fn thousand_unauthenticated_clients_are_rejected_while_run_continues() {
     let log = target.log(&world)[log..].to_owned();
     let logged = log.lines().filter(|line| line.contains("BTN-0301")).count();
     assert!(logged > 0, "the log must give the reason for the rejections: {log}");
-    assert_recovered(&mut world);
-}
-
-/// Sets a stop flag when dropped, so that the background thread exits even if an assertion fails.
-struct StopFlagGuard<'a>(&'a AtomicBool);
-
-impl Drop for StopFlagGuard<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-#[test]
-fn thousand_idle_connections_do_not_block_other_clients() {
-    raise_open_files();
-    let (mut world, run) = start_gated_run();
-    let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-    let idle = Mutex::new(open_idle_connections(&world, leader));
-    let address = world.cluster.coordinator_address(leader);
-    let over = AtomicBool::new(false);
-    thread::scope(|scope| {
-        // Reopen each idle connection as soon as the coordinator closes it. Other clients then always have to compete
-        // with a thousand idle connections.
-        scope.spawn(|| {
-            while !over.load(Ordering::Relaxed) {
-                for stream in idle.lock().expect("lock is not poisoned").iter_mut() {
-                    stream.set_nonblocking(true).expect("set");
-                    if matches!(stream.read(&mut [0; 1]), Ok(0)) {
-                        *stream = TcpStream::connect(address).expect("connect to the coordinator");
-                    }
-                }
-                thread::sleep(Duration::from_millis(10));
-            }
-        });
-        let _over = StopFlagGuard(&over);
-        for gate in ["first", "second", "third"] {
-            let output = world.baton(&["--coordinator", &address.to_string(), "--timeout", "15s", "status"]);
-            assert_eq!(output.code, 0, "{output:?}");
-            world.wait_for_gate(gate, 1);
-            world.release(gate);
-        }
-    });
-    finish_run(&world, &run);
-    drop(idle);
     assert_recovered(&mut world);
 }

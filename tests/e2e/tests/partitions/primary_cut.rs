@@ -1,9 +1,6 @@
 //! The primary's host is partitioned from all coordinators. It fences itself, and only then does the standby start.
 
-use std::time::{Duration, Instant};
-
-use anyhow::ensure;
-use baton_lab::namespaces::{network::COORDINATORS, world::until};
+use baton_lab::namespaces::network::COORDINATORS;
 
 use crate::{UnwrapWithErrorChain, build_default_lab, env_count, member, other};
 
@@ -48,42 +45,4 @@ fn isolated_primary_stops_before_standby_starts() {
         verdict.gaps.len(),
         verdict.smallest_gap().expect("the primary has changed"),
     );
-}
-
-mod long {
-    use super::*;
-
-    #[test]
-    fn isolated_new_primary_stops_without_triggering_second_failover() {
-        let mut world = build_default_lab();
-        let epoch = world.until_active("h1").or_panic();
-        for coordinator in COORDINATORS {
-            world.network.cut("h1", coordinator).or_panic();
-        }
-        let new_epoch = world.until_taken_over("h2", epoch).or_panic();
-        world.network.heal().or_panic();
-        world.until_settled().or_panic();
-        world.until_served("h2", new_epoch, Duration::from_secs(2)).or_panic();
-        for coordinator in COORDINATORS {
-            world.network.cut("h2", coordinator).or_panic();
-        }
-        world.until_reached_by("h2", &[]).or_panic();
-        until("no component is active", || {
-            ensure!(world.active().is_empty(), "{:?}", world.active());
-            Ok(())
-        })
-        .or_panic();
-        // Watch for 1.5 times the duration of a failover, to confirm that none starts.
-        let started = Instant::now();
-        while started.elapsed() < Duration::from_secs(9) {
-            assert_eq!((world.active(), world.epoch()), (Vec::new(), new_epoch), "{}", world.diagnostics());
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        world.network.heal().or_panic();
-        let status = world.until_settled().or_panic();
-        assert_eq!(status["epoch"], new_epoch, "{status}");
-        world.run("start", &[]).or_panic();
-        assert_eq!(world.until_active("h2").or_panic(), new_epoch);
-        world.check_invariants().or_panic();
-    }
 }

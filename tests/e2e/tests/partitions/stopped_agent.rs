@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use baton_lab::namespaces::{NamespaceLabOptions, group::GroupFailoverTimings, world::until};
+use baton_lab::namespaces::{NamespaceLabOptions, world::until};
 use rustix::process::Signal;
 
 use crate::{UnwrapWithErrorChain, build_namespace_lab, long_sessions, was_ordered};
@@ -34,75 +34,38 @@ fn watchdog_resets_host_with_hung_agent_before_standby_starts() {
 mod long {
     use super::*;
 
-    #[test]
-    fn resumed_agent_ignores_stale_task_after_failover() {
-        let world = build_namespace_lab(&long_sessions("3s"));
-        let epoch = world.until_active("h1").or_panic();
-        // Automatic failover is suppressed for a grace period after each run. A run has just started the service, so wait
-        // for that period to end.
-        world.until_served("h1", epoch, Duration::from_secs(2)).or_panic();
-        // Kill the service and let the agent report it. Then pause the agent, so that the failover's first task stays
-        // queued in the agent's connection.
-        assert!(world.kill_component("h1"));
-        until("the component is reported as failed", || {
-            let status = world.status()?;
-            let components = status["components"].as_array().into_iter().flatten();
-            let mut here = components.filter(|component| component["host"] == "h1");
-            ensure!(here.all(|component| component["health"] == "failed"), "{status}");
-            Ok(())
-        })
-        .or_panic();
-        assert!(world.cluster.signal_agent("h1", Signal::STOP));
-        let new_epoch = world.until_taken_over("h2", epoch).or_panic();
-        assert_eq!(new_epoch, epoch + 1);
-        assert!(was_ordered(&world, "svc-2/1@h1#1"), "the order was never sent, so the test proves nothing");
-        assert!(world.cluster.signal_agent("h1", Signal::CONT));
-        world.until_settled().or_panic();
-        world.until_served("h2", new_epoch, Duration::from_secs(4)).or_panic();
-        let farewells = std::fs::read_to_string(world.component_dir("h1").join("farewells")).unwrap_or_default();
-        assert_eq!(farewells, "", "the stale order was executed");
-        let verdict = world.check_invariants().or_panic();
-        assert_eq!(verdict.run_periods.len(), 2, "{verdict:?}");
-    }
+    mod release {
+        use super::*;
 
-    #[test]
-    fn task_resent_to_paused_agent_runs_only_once() {
-        let slow = GroupFailoverTimings {
-            automatic: "for: 10m, grace: 1s, cooldown: 1s".to_owned(),
-            ..GroupFailoverTimings::default()
-        };
-        let mut world = build_namespace_lab(&NamespaceLabOptions { pace: slow, ..NamespaceLabOptions::default() });
-        let epoch = world.until_active("h1").or_panic();
-        assert!(world.cluster.signal_agent("h1", Signal::STOP));
-        let run =
-            world.cluster.baton(&["run", "svc", "note", "--yes", "--detach", "--reason", "a test"]).expect("baton");
-        assert!(run.status.success(), "{run:?}");
-        // Wait for longer than the lease lasts. The service keeps running, because the paused agent cannot stop it.
-        world.until_reached_by("h1", &[]).or_panic();
-        world.until_served("h1", epoch, Duration::from_secs(5)).or_panic();
-        // The lease expired during the pause, so the resumed agent must stop the service. Keep the host isolated until the
-        // service has stopped. Otherwise a lease renewal could arrive first, and the agent would correctly leave the
-        // service running.
-        world.network.isolate("h1").or_panic();
-        assert!(world.cluster.signal_agent("h1", Signal::CONT));
-        until("the component is stopped", || {
-            ensure!(world.active().is_empty(), "{:?}", world.active());
-            Ok(())
-        })
-        .or_panic();
-        world.network.heal().or_panic();
-        world.until_settled().or_panic();
-        until("the note", || {
-            ensure!(world.notes("h1") > 0, "none");
-            Ok(())
-        })
-        .or_panic();
-        let log = std::fs::read_to_string(world.cluster.agent_directory("h1").join("log")).expect("a log");
-        assert_eq!(world.notes("h1"), 1, "{log}");
-        world.run("start", &[]).or_panic();
-        let epoch = world.until_active("h1").or_panic();
-        world.until_served("h1", epoch, Duration::from_secs(2)).or_panic();
-        assert_eq!(world.notes("h1"), 1);
-        world.check_invariants().or_panic();
+        #[test]
+        fn resumed_agent_ignores_stale_task_after_failover() {
+            let world = build_namespace_lab(&long_sessions("3s"));
+            let epoch = world.until_active("h1").or_panic();
+            // Automatic failover is suppressed for a grace period after each run. A run has just started the service, so wait
+            // for that period to end.
+            world.until_served("h1", epoch, Duration::from_secs(2)).or_panic();
+            // Kill the service and let the agent report it. Then pause the agent, so that the failover's first task stays
+            // queued in the agent's connection.
+            assert!(world.kill_component("h1"));
+            until("the component is reported as failed", || {
+                let status = world.status()?;
+                let components = status["components"].as_array().into_iter().flatten();
+                let mut here = components.filter(|component| component["host"] == "h1");
+                ensure!(here.all(|component| component["health"] == "failed"), "{status}");
+                Ok(())
+            })
+            .or_panic();
+            assert!(world.cluster.signal_agent("h1", Signal::STOP));
+            let new_epoch = world.until_taken_over("h2", epoch).or_panic();
+            assert_eq!(new_epoch, epoch + 1);
+            assert!(was_ordered(&world, "svc-2/1@h1#1"), "the order was never sent, so the test proves nothing");
+            assert!(world.cluster.signal_agent("h1", Signal::CONT));
+            world.until_settled().or_panic();
+            world.until_served("h2", new_epoch, Duration::from_secs(4)).or_panic();
+            let farewells = std::fs::read_to_string(world.component_dir("h1").join("farewells")).unwrap_or_default();
+            assert_eq!(farewells, "", "the stale order was executed");
+            let verdict = world.check_invariants().or_panic();
+            assert_eq!(verdict.run_periods.len(), 2, "{verdict:?}");
+        }
     }
 }

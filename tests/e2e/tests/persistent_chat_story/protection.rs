@@ -75,43 +75,6 @@ mod long {
         Ok(saved[0].clone())
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rejoin_restores_log_shipping_from_every_standby_state() -> Result<()> {
-        let mut lab = Lab::start(true).await?;
-        assert_refused(&lab.chat, &REJOIN_ATLANTA, &[], &["atlanta is the primary"]);
-
-        // A broken chain, a reader on the standby, and a retention that the group file does not have.
-        modify_server(&lab.chat, Atlanta, |server| server.msdb.shipped_from[0].retention_minutes = 600)?;
-        break_log_chain(&lab)?;
-        let _reader = lab.chat.endpoint(Dallas).connect().await?;
-        succeed(&lab, &REJOIN_DALLAS)?;
-        lab.check_replicates_from(0).await.context("broken chain")?;
-
-        LogShippingSecondaryFault::Recovered.inject(&lab.chat).await?;
-        let diverged = lab.write(Dallas, 3).await?;
-        refuse_statement(&lab, Dallas, "RESTORE DATABASE")?;
-        abort(&lab.chat, &run(&lab, &REJOIN_DALLAS, "halted")?.0, "aborted");
-        lab.chat.control().heal()?;
-        succeed(&lab, &REJOIN_DALLAS)?;
-        lab.check_replicates_from(0).await.context("diverged, then aborted halfway")?;
-        assert!(diverged.is_disjoint(&lab.chat.rows(Dallas)?));
-        assert!(diverged.is_subset(&lab.chat.saved_rows(Dallas, &saved_prefix(&lab)?).await?));
-
-        LogShippingSecondaryFault::Suspect.inject(&lab.chat).await?;
-        assert_refused(&lab.chat, &REJOIN_DALLAS, &[], &["-i discard_old_database=true"]);
-        succeed(&lab, &[&REJOIN_DALLAS[..], &["-i", "discard_old_database=true", ACCEPT]].concat())?;
-        lab.check_replicates_from(0).await.context("suspect")?;
-
-        LogShippingSecondaryFault::Unconfigured.inject(&lab.chat).await?;
-        LogShippingSecondaryFault::Missing.inject(&lab.chat).await?;
-        modify_server(&lab.chat, Atlanta, |server| {
-            server.msdb.shipped_from.clear();
-            server.msdb.jobs.clear();
-        })?;
-        succeed(&lab, &REJOIN_DALLAS)?;
-        lab.check_replicates_from(0).await.context("never set up")
-    }
-
     /// A switchover names its backup after the current second, and relies on that name being free.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn backup_job_waits_for_recovery_and_an_unused_name() -> Result<()> {
@@ -205,25 +168,8 @@ mod long {
         lab.check_replicates_from(1).await
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn start_serves_from_primary_that_an_aborted_failover_left_closed() -> Result<()> {
-        let mut lab = Lab::start(false).await?;
-        lab.check_replicates_from(0).await?;
-        lab.lose(0, Loss::Host).await?;
-        refuse_statement(&lab, Dallas, "WITH RECOVERY")?;
-        abort(&lab.chat, &run(&lab, &["failover", GROUP, ACCEPT, IS_OFF], "halted")?.0, "aborted");
-        lab.chat.control().heal()?;
-        lab.restart(0, Loss::Host).await?;
-        assert_refused(&lab.chat, &REJOIN_ATLANTA, &[], &["baton run persistent-chat start"]);
-
-        let id = start(&lab, &["run", GROUP, "start"])?;
-        wait_for_prompt(&lab.chat, &id, "is open for writing");
-        crate::assert_succeeds(&lab.chat, &ScenarioReporter::new(GROUP), &id);
-        succeed(&lab, &REJOIN_ATLANTA)?;
-        lab.check_replicates_from(1).await
-    }
-
-    /// Loses Atlanta with rows that it has not shipped, fails over, and boots Atlanta. Returns those rows once it is fenced.
+    /// Loses Atlanta with rows that it has not shipped, fails over, and boots Atlanta. Returns those rows once it is
+    /// fenced.
     async fn fence_returned_atlanta(lab: &mut Lab) -> Result<BTreeSet<i64>> {
         let lost = lab.write(Atlanta, 3).await?;
         lab.lose(0, Loss::Host).await?;
@@ -239,19 +185,6 @@ mod long {
             ensure!(lab.chat.control().world()?.servers[&Atlanta.instance()].databases["mgc"].read_only);
             Ok(())
         })
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn returned_site_is_read_only_until_rejoin_saves_its_rows() -> Result<()> {
-        let mut lab = Lab::start(false).await?;
-        let lost = fence_returned_atlanta(&mut lab).await?;
-        assert!(!lab.chat.endpoint(Atlanta).is_writable().await.unwrap_or(false));
-        assert!(lab.chat.endpoint(Dallas).is_writable().await?);
-
-        succeed(&lab, &REJOIN_ATLANTA)?;
-        assert!(lost.is_subset(&lab.chat.saved_rows(Atlanta, &saved_prefix(&lab)?).await?));
-        succeed(&lab, &SWITCHOVER)?;
-        lab.check_replicates_from(0).await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -360,5 +293,77 @@ mod long {
         lab.restart(1, Loss::Host).await?;
         succeed(&lab, &REJOIN_DALLAS)?;
         lab.check_replicates_from(0).await
+    }
+
+    mod release {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn rejoin_restores_log_shipping_from_every_standby_state() -> Result<()> {
+            let mut lab = Lab::start(true).await?;
+            assert_refused(&lab.chat, &REJOIN_ATLANTA, &[], &["atlanta is the primary"]);
+
+            // A broken chain, a reader on the standby, and a retention that the group file does not have.
+            modify_server(&lab.chat, Atlanta, |server| server.msdb.shipped_from[0].retention_minutes = 600)?;
+            break_log_chain(&lab)?;
+            let _reader = lab.chat.endpoint(Dallas).connect().await?;
+            succeed(&lab, &REJOIN_DALLAS)?;
+            lab.check_replicates_from(0).await.context("broken chain")?;
+
+            LogShippingSecondaryFault::Recovered.inject(&lab.chat).await?;
+            let diverged = lab.write(Dallas, 3).await?;
+            refuse_statement(&lab, Dallas, "RESTORE DATABASE")?;
+            abort(&lab.chat, &run(&lab, &REJOIN_DALLAS, "halted")?.0, "aborted");
+            lab.chat.control().heal()?;
+            succeed(&lab, &REJOIN_DALLAS)?;
+            lab.check_replicates_from(0).await.context("diverged, then aborted halfway")?;
+            assert!(diverged.is_disjoint(&lab.chat.rows(Dallas)?));
+            assert!(diverged.is_subset(&lab.chat.saved_rows(Dallas, &saved_prefix(&lab)?).await?));
+
+            LogShippingSecondaryFault::Suspect.inject(&lab.chat).await?;
+            assert_refused(&lab.chat, &REJOIN_DALLAS, &[], &["-i discard_old_database=true"]);
+            succeed(&lab, &[&REJOIN_DALLAS[..], &["-i", "discard_old_database=true", ACCEPT]].concat())?;
+            lab.check_replicates_from(0).await.context("suspect")?;
+
+            LogShippingSecondaryFault::Unconfigured.inject(&lab.chat).await?;
+            LogShippingSecondaryFault::Missing.inject(&lab.chat).await?;
+            modify_server(&lab.chat, Atlanta, |server| {
+                server.msdb.shipped_from.clear();
+                server.msdb.jobs.clear();
+            })?;
+            succeed(&lab, &REJOIN_DALLAS)?;
+            lab.check_replicates_from(0).await.context("never set up")
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn start_serves_from_primary_that_an_aborted_failover_left_closed() -> Result<()> {
+            let mut lab = Lab::start(false).await?;
+            lab.check_replicates_from(0).await?;
+            lab.lose(0, Loss::Host).await?;
+            refuse_statement(&lab, Dallas, "WITH RECOVERY")?;
+            abort(&lab.chat, &run(&lab, &["failover", GROUP, ACCEPT, IS_OFF], "halted")?.0, "aborted");
+            lab.chat.control().heal()?;
+            lab.restart(0, Loss::Host).await?;
+            assert_refused(&lab.chat, &REJOIN_ATLANTA, &[], &["baton run persistent-chat start"]);
+
+            let id = start(&lab, &["run", GROUP, "start"])?;
+            wait_for_prompt(&lab.chat, &id, "is open for writing");
+            crate::assert_succeeds(&lab.chat, &ScenarioReporter::new(GROUP), &id);
+            succeed(&lab, &REJOIN_ATLANTA)?;
+            lab.check_replicates_from(1).await
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn returned_site_is_read_only_until_rejoin_saves_its_rows() -> Result<()> {
+            let mut lab = Lab::start(false).await?;
+            let lost = fence_returned_atlanta(&mut lab).await?;
+            assert!(!lab.chat.endpoint(Atlanta).is_writable().await.unwrap_or(false));
+            assert!(lab.chat.endpoint(Dallas).is_writable().await?);
+
+            succeed(&lab, &REJOIN_ATLANTA)?;
+            assert!(lost.is_subset(&lab.chat.saved_rows(Atlanta, &saved_prefix(&lab)?).await?));
+            succeed(&lab, &SWITCHOVER)?;
+            lab.check_replicates_from(0).await
+        }
     }
 }

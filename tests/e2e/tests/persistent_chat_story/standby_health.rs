@@ -45,24 +45,29 @@ pub enum LogShippingSecondaryFault {
     Frozen,
 }
 
+/// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
+/// reason shown. The last field is set if Baton must refuse the failover, and holds the fix that the error must
+/// suggest.
+const CASES: &[(LogShippingSecondaryFault, &str, &str, Option<&str>)] = &[
+    (LogShippingSecondaryFault::BackupJobDisabled, "not_ready", "LSBackup_mgc is disabled", None),
+    (LogShippingSecondaryFault::CopyJobDisabled, "not_ready", "LSCopy_ATL-SQL-1_mgc is disabled", None),
+    (LogShippingSecondaryFault::RestoreJobDisabled, "not_ready", "LSRestore_ATL-SQL-1_mgc is disabled", None),
+    (LogShippingSecondaryFault::AgentStopped, "not_ready", "SQL Server Agent", None),
+    (LogShippingSecondaryFault::Lagging, "lagging", "", None),
+    (LogShippingSecondaryFault::Gap, "not_ready", "4305", None),
+    (LogShippingSecondaryFault::Unconfigured, "not_ready", "not configured", None),
+    (LogShippingSecondaryFault::Recovered, "not_ready", "recovered manually", Some("from a full backup")),
+    (LogShippingSecondaryFault::Suspect, "not_ready", "SUSPECT", Some("from a full backup")),
+    (LogShippingSecondaryFault::Missing, "not_ready", "does not exist", Some("from a full backup")),
+    (LogShippingSecondaryFault::Stopped, "unknown", "", Some("Start SQL Server")),
+    (LogShippingSecondaryFault::Frozen, "unknown", "", Some("restart it if it hangs")),
+];
+
+// A failover uses up its installation, so these are only the faults that change its course.
 table_tests! {
-    /// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
-    /// reason shown. The last field is set if Baton must refuse the failover, and holds the fix that the error must
-    /// suggest.
-    const CASES: (LogShippingSecondaryFault, &str, &str, Option<&str>);
     mod forced_failover => check_forced_failover;
-    backup_job_disabled: (LogShippingSecondaryFault::BackupJobDisabled, "not_ready", "LSBackup_mgc is disabled", None),
-    copy_job_disabled: (LogShippingSecondaryFault::CopyJobDisabled, "not_ready", "LSCopy_ATL-SQL-1_mgc is disabled", None),
-    restore_job_disabled: (LogShippingSecondaryFault::RestoreJobDisabled, "not_ready", "LSRestore_ATL-SQL-1_mgc is disabled", None),
-    agent_stopped: (LogShippingSecondaryFault::AgentStopped, "not_ready", "SQL Server Agent", None),
-    lagging: (LogShippingSecondaryFault::Lagging, "lagging", "", None),
-    gap: (LogShippingSecondaryFault::Gap, "not_ready", "4305", None),
     unconfigured: (LogShippingSecondaryFault::Unconfigured, "not_ready", "not configured", None),
-    recovered: (LogShippingSecondaryFault::Recovered, "not_ready", "recovered manually", Some("from a full backup")),
     suspect: (LogShippingSecondaryFault::Suspect, "not_ready", "SUSPECT", Some("from a full backup")),
-    missing: (LogShippingSecondaryFault::Missing, "not_ready", "does not exist", Some("from a full backup")),
-    stopped: (LogShippingSecondaryFault::Stopped, "unknown", "", Some("Start SQL Server")),
-    frozen: (LogShippingSecondaryFault::Frozen, "unknown", "", Some("restart it if it hangs")),
 }
 
 impl LogShippingSecondaryFault {
@@ -204,60 +209,6 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
-        let directory = tempfile::tempdir()?;
-        let mut chat = build(directory.path(), false).await;
-        let reporter = ScenarioReporter::new(GROUP);
-        chat.ship(ATLANTA, DALLAS)?;
-        let mut lost = write_rows(&chat, ATLANTA, 0, 3).await?;
-        crash_atlanta(&mut chat)?;
-        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
-
-        // Write more rows in Atlanta before its agent fences it. Its next log backup then ends at a later LSN than the
-        // log of the new primary in Dallas.
-        chat.start_services(ATLANTA).await?;
-        lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
-        chat.start_agents(ATLANTA)?;
-        chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
-        let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
-        assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
-
-        // Make the first failback attempt fail midway. At that point the service is down, and the failback has already
-        // overwritten the chat database `mgc` in Atlanta.
-        let what = StatementFaultKind::Refuse { number: 3201, text: None };
-        let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
-        chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;
-        let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &start_run(&chat, &reporter, &FAILBACK)?)?;
-        assert_eq!(view["phase"], "aborted", "{}", first_failure(&view));
-        wait_for_alert(&chat, "rollback")?;
-        assert_eq!(chat.topology().active()?, DALLAS.chat());
-        let kept = write_rows(&chat, DALLAS, 2000, 1).await?;
-        chat.control().heal()?;
-
-        assert_refused(&chat, &FAILBACK, &[], &["-i attempt=2"]);
-        assert_succeeds(
-            &chat,
-            &reporter,
-            &start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "attempt=2"]].concat())?,
-        );
-        assert!(kept.is_subset(&chat.rows(ATLANTA)?));
-        assert!(lost.is_subset(&chat.saved_rows(ATLANTA, "failback-2-1").await?));
-        assert!(!stale.exists() && stale.with_extension("trn.diverged").exists());
-        wait_for_assessment(&chat, "ready", "");
-        poll_until(TIMEOUT, "end of the alerts", || {
-            let open = alerts(&chat)?;
-            ensure!(open.is_empty(), "{open:?}");
-            Ok(())
-        })?;
-
-        // The two failback attempts left files on the backup share. These files must not block the next failover.
-        crash_atlanta(&mut chat)?;
-        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
-        assert!(kept.is_subset(&chat.rows(DALLAS)?));
-        Ok(())
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn risky_failover_and_failback_steps_require_explicit_operator_input() -> Result<()> {
         let directory = tempfile::tempdir()?;
         let mut chat = build(directory.path(), false).await;
@@ -282,8 +233,8 @@ mod long {
         assert_refused(&chat, &FAILBACK, &[], &["-i discard_old_database=true"]);
         assert_refused(&chat, &FAILBACK, &["-i", "discard_old_database=true"], &["BTN-0170"]);
 
-        // Add an invalid backup file, which makes the restore job fail. The run must report the failure instead of waiting
-        // for its timeout.
+        // Add an invalid backup file, which makes the restore job fail. The run must report the failure instead of
+        // waiting for its timeout.
         let obstacle = chat.copy_destination(DALLAS).join("mgc_0.trn");
         fs::write(&obstacle, "not a backup")?;
         let run = start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "discard_old_database=true", ACCEPT]].concat())?;
@@ -325,7 +276,8 @@ mod long {
             }
         }
 
-        // Inject every fault that leaves the secondary usable. Then simulate a primary crash in the middle of a log backup.
+        // Inject every fault that leaves the secondary usable. Then simulate a primary crash in the middle of a log
+        // backup.
         let shipped = write_rows(&chat, ATLANTA, 0, 3).await?;
         for defect in [
             LogShippingSecondaryFault::Gap,
@@ -345,5 +297,63 @@ mod long {
         assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
         assert!(shipped.is_subset(&chat.rows(DALLAS)?));
         Ok(())
+    }
+
+    mod release {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
+            let directory = tempfile::tempdir()?;
+            let mut chat = build(directory.path(), false).await;
+            let reporter = ScenarioReporter::new(GROUP);
+            chat.ship(ATLANTA, DALLAS)?;
+            let mut lost = write_rows(&chat, ATLANTA, 0, 3).await?;
+            crash_atlanta(&mut chat)?;
+            assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
+
+            // Write more rows in Atlanta before its agent fences it. Its next log backup then ends at a later LSN than
+            // the log of the new primary in Dallas.
+            chat.start_services(ATLANTA).await?;
+            lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
+            chat.start_agents(ATLANTA)?;
+            chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
+            let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
+            assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
+
+            // Make the first failback attempt fail midway. At that point the service is down, and the failback has
+            // already overwritten the chat database `mgc` in Atlanta.
+            let what = StatementFaultKind::Refuse { number: 3201, text: None };
+            let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
+            chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;
+            let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &start_run(&chat, &reporter, &FAILBACK)?)?;
+            assert_eq!(view["phase"], "aborted", "{}", first_failure(&view));
+            wait_for_alert(&chat, "rollback")?;
+            assert_eq!(chat.topology().active()?, DALLAS.chat());
+            let kept = write_rows(&chat, DALLAS, 2000, 1).await?;
+            chat.control().heal()?;
+
+            assert_refused(&chat, &FAILBACK, &[], &["-i attempt=2"]);
+            assert_succeeds(
+                &chat,
+                &reporter,
+                &start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "attempt=2"]].concat())?,
+            );
+            assert!(kept.is_subset(&chat.rows(ATLANTA)?));
+            assert!(lost.is_subset(&chat.saved_rows(ATLANTA, "failback-2-1").await?));
+            assert!(!stale.exists() && stale.with_extension("trn.diverged").exists());
+            wait_for_assessment(&chat, "ready", "");
+            poll_until(TIMEOUT, "end of the alerts", || {
+                let open = alerts(&chat)?;
+                ensure!(open.is_empty(), "{open:?}");
+                Ok(())
+            })?;
+
+            // The two failback attempts left files on the backup share. These files must not block the next failover.
+            crash_atlanta(&mut chat)?;
+            assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
+            assert!(kept.is_subset(&chat.rows(DALLAS)?));
+            Ok(())
+        }
     }
 }

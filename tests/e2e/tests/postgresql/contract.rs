@@ -16,21 +16,20 @@ use baton_system_tests::contract::{self, Case, Loss, ProductLab};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-macro_rules! product_tests {
-    ($($module:ident: $settings:expr,)*) => {$(
-        mod $module {
-            baton_system_tests::contract_tests!(check_product);
+mod newest {
+    baton_system_tests::contract_tests!(check_product, except lost_database, release lost_host);
 
-            async fn check_product(case: super::Case) {
-                super::check_contract($settings, case).await.expect("the contract holds");
-            }
-        }
-    )*};
+    async fn check_product(case: super::Case) {
+        super::check_contract(false, case).await.expect("the contract holds");
+    }
 }
 
-product_tests! {
-    newest: false,
-    newest_synchronous: true,
+mod newest_synchronous {
+    baton_system_tests::contract_tests!(check_product, move_and_failover);
+
+    async fn check_product(case: super::Case) {
+        super::check_contract(true, case).await.expect("the contract holds");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -287,41 +287,62 @@ mod long {
         db.group.wait_until_healthy();
     }
 
-    #[test]
-    fn mariadb_rejoin_preserves_unreplicated_writes_when_retried() {
-        let mut db = MariaDbPair::start();
-        let (old, new) = roles(&db);
-        db.sql(new, "STOP SLAVE IO_THREAD");
-        assert!(db.insert_order(old, "the only copy"));
-        db.group.wait_for_assessment(new, "not_ready", "I/O thread");
-        db.servers[old].kill();
-        db.group.failover().assert_refused("BTN-0170", &["--accept-data-loss"]);
-        assert_exit(&db.group.failover_accepting_loss(), 0);
-        db.restart(old);
+    mod release {
+        use super::*;
 
-        // Insert a row that exceeds the old primary's `max_allowed_packet`, so that the restore during its rejoin fails
-        // halfway.
-        db.sql(new, "CREATE TABLE shop.blobs (data LONGTEXT); INSERT INTO shop.blobs VALUES (REPEAT('x', 2000000))");
-        db.sql(old, "SET GLOBAL max_allowed_packet = 1048576");
-        let failed = db.group.rejoin(old);
-        let saved = db.group.saved_files("rejoin.sql.saved-");
-        assert!(saved.iter().any(|dump| dump.contains("the only copy")), "the lost write was not saved: {failed:?}");
-        assert_exit(&failed, 3);
-        let run = db.group.status()["open_run"]["id"].take();
-        db.group.world.baton(&["abort", run.as_str().expect("a halted run"), "-r", "the restore failed", "--watch"]);
-        assert_exit(&db.group.switchover(), 5);
-        db.servers[new].kill();
-        let failover = ["failover", "shopdb", "--to", "db1", "--accept-data-loss=shopdb", "--yes"];
-        db.group.world.baton(&failover).assert_refused("BTN-0106", &["may be incomplete"]);
-        db.restart(new);
-        db.sql(new, "SET GLOBAL read_only = 0");
+        #[test]
+        fn mariadb_rejoin_preserves_unreplicated_writes_when_retried() {
+            let mut db = MariaDbPair::start();
+            let (old, new) = roles(&db);
+            db.sql(new, "STOP SLAVE IO_THREAD");
+            assert!(db.insert_order(old, "the only copy"));
+            db.group.wait_for_assessment(new, "not_ready", "I/O thread");
+            db.servers[old].kill();
+            db.group.failover().assert_refused("BTN-0170", &["--accept-data-loss"]);
+            assert_exit(&db.group.failover_accepting_loss(), 0);
+            db.restart(old);
 
-        db.sql(old, "SET GLOBAL max_allowed_packet = DEFAULT");
-        assert_exit(&db.group.rejoin(old), 0);
-        assert_eq!(db.sql(old, "SELECT LENGTH(data) FROM shop.blobs"), "2000000");
-        assert_eq!(db.count(old, "the only copy"), "0");
-        let saved = db.group.saved_files("rejoin.sql.saved-");
-        assert_eq!(saved.iter().filter(|dump| dump.contains("the only copy")).count(), 1, "of {} dumps", saved.len());
-        db.group.wait_until_healthy();
+            // Insert a row that exceeds the old primary's `max_allowed_packet`, so that the restore during its rejoin fails
+            // halfway.
+            db.sql(
+                new,
+                "CREATE TABLE shop.blobs (data LONGTEXT); INSERT INTO shop.blobs VALUES (REPEAT('x', 2000000))",
+            );
+            db.sql(old, "SET GLOBAL max_allowed_packet = 1048576");
+            let failed = db.group.rejoin(old);
+            let saved = db.group.saved_files("rejoin.sql.saved-");
+            assert!(
+                saved.iter().any(|dump| dump.contains("the only copy")),
+                "the lost write was not saved: {failed:?}"
+            );
+            assert_exit(&failed, 3);
+            let run = db.group.status()["open_run"]["id"].take();
+            db.group.world.baton(&[
+                "abort",
+                run.as_str().expect("a halted run"),
+                "-r",
+                "the restore failed",
+                "--watch",
+            ]);
+            assert_exit(&db.group.switchover(), 5);
+            db.servers[new].kill();
+            let failover = ["failover", "shopdb", "--to", "db1", "--accept-data-loss=shopdb", "--yes"];
+            db.group.world.baton(&failover).assert_refused("BTN-0106", &["may be incomplete"]);
+            db.restart(new);
+            db.sql(new, "SET GLOBAL read_only = 0");
+
+            db.sql(old, "SET GLOBAL max_allowed_packet = DEFAULT");
+            assert_exit(&db.group.rejoin(old), 0);
+            assert_eq!(db.sql(old, "SELECT LENGTH(data) FROM shop.blobs"), "2000000");
+            assert_eq!(db.count(old, "the only copy"), "0");
+            let saved = db.group.saved_files("rejoin.sql.saved-");
+            assert_eq!(
+                saved.iter().filter(|dump| dump.contains("the only copy")).count(),
+                1,
+                "of {} dumps",
+                saved.len()
+            );
+            db.group.wait_until_healthy();
+        }
     }
 }

@@ -18,11 +18,11 @@ const HOSTS: [&str; 2] = ["h1", "h2"];
 const TLS_OPTIONS: [&str; 3] = ["Master_SSL_Allowed", "Master_SSL_CA_File", "Master_SSL_Verify_Server_Cert"];
 
 macro_rules! flavor_tests {
-    ($($module:ident: $flavor:expr,)*) => {$(
+    ($($module:ident: $flavor:expr => [$($cases:tt)+],)*) => {$(
         mod $module {
             use super::*;
 
-            contract_tests!(check_flavor);
+            contract_tests!(check_flavor, $($cases)+);
 
             async fn check_flavor(case: Case) {
                 check_contract($flavor, case).await;
@@ -32,9 +32,9 @@ macro_rules! flavor_tests {
 }
 
 flavor_tests! {
-    mariadb: Flavor::MariaDb,
-    mysql_8: Flavor::MySql("8.4"),
-    mysql_9: Flavor::MySql("9"),
+    mariadb: Flavor::MariaDb => [release lost_host],
+    mysql_8: Flavor::MySql("8.4") => [release lost_host],
+    mysql_9: Flavor::MySql("9") => [move_and_failover],
 }
 
 async fn check_contract(flavor: Flavor, case: Case) {

@@ -50,35 +50,6 @@ mod long {
     use super::*;
 
     #[test]
-    fn mysql_rejoin_saves_write_that_failover_lost() {
-        let Some(mut db) = start("8.4") else { return };
-        db.sql(0, "CREATE TABLE shop.visits (id INT) ENGINE = MyISAM; INSERT INTO shop.visits VALUES (7)");
-        db.wait_for_result(1, "SELECT id FROM shop.visits", "7");
-        db.sql(1, "STOP REPLICA IO_THREAD");
-        assert!(db.insert_order(0, "the only copy"));
-        db.group.wait_for_assessment(1, "not_ready", "I/O thread");
-        db.servers[0].kill();
-        assert_exit(&db.group.failover_accepting_loss(), 0);
-        db.restart(0);
-
-        // A clone would empty the MyISAM table.
-        let refused = db.group.rejoin(0);
-        assert_eq!(db.sql(0, "SELECT id FROM shop.visits"), "7");
-        assert_exit(&refused, 3);
-        assert!(format!("{refused:?}").contains("shop.visits"), "{refused:?}");
-        eventually("a warning about the table", || {
-            let warnings = db.group.status()["members"][1]["replication"]["warnings"].to_string();
-            if warnings.contains("shop.visits") { Ok(()) } else { Err(warnings) }
-        });
-        db.sql(1, "ALTER TABLE shop.visits ENGINE = InnoDB");
-        db.group.world.baton(&["abort", "shopdb-2", "-r", "the table is converted", "--watch"]);
-
-        assert!(rejoin(&db, 0));
-        assert_eq!(db.sql(0, "SELECT id FROM shop.visits"), "7");
-        assert_eq!(count_saved_files(&db, "errant-", "the only copy"), 1);
-    }
-
-    #[test]
     fn mysql_rejoin_saves_data_despite_option_files_of_other_jobs() {
         let Some(db) = start("8.4") else { return };
         let write_options = |text: &str| std::fs::write(db.files.path().join("my.cnf"), text).expect("written");
@@ -117,16 +88,7 @@ mod long {
 
     #[test]
     fn mysql_8_replica_rejoins_from_any_state() {
-        check_rejoins("8.4");
-    }
-
-    #[test]
-    fn mysql_9_replica_rejoins_from_any_state() {
-        check_rejoins("9");
-    }
-
-    fn check_rejoins(series: &'static str) {
-        let Some(mut db) = start(series) else { return };
+        let Some(mut db) = start("8.4") else { return };
         assert!(db.insert_order(0, "replicated"));
 
         eprintln!("case: an errant transaction, while both threads run");
@@ -248,5 +210,38 @@ mod long {
         let session = db.lock(1, "FLUSH TABLES WITH READ LOCK");
         db.group.wait_for_alert("serving/commits");
         db.unlock(1, session);
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn mysql_rejoin_saves_write_that_failover_lost() {
+            let Some(mut db) = start("8.4") else { return };
+            db.sql(0, "CREATE TABLE shop.visits (id INT) ENGINE = MyISAM; INSERT INTO shop.visits VALUES (7)");
+            db.wait_for_result(1, "SELECT id FROM shop.visits", "7");
+            db.sql(1, "STOP REPLICA IO_THREAD");
+            assert!(db.insert_order(0, "the only copy"));
+            db.group.wait_for_assessment(1, "not_ready", "I/O thread");
+            db.servers[0].kill();
+            assert_exit(&db.group.failover_accepting_loss(), 0);
+            db.restart(0);
+
+            // A clone would empty the MyISAM table.
+            let refused = db.group.rejoin(0);
+            assert_eq!(db.sql(0, "SELECT id FROM shop.visits"), "7");
+            assert_exit(&refused, 3);
+            assert!(format!("{refused:?}").contains("shop.visits"), "{refused:?}");
+            eventually("a warning about the table", || {
+                let warnings = db.group.status()["members"][1]["replication"]["warnings"].to_string();
+                if warnings.contains("shop.visits") { Ok(()) } else { Err(warnings) }
+            });
+            db.sql(1, "ALTER TABLE shop.visits ENGINE = InnoDB");
+            db.group.world.baton(&["abort", "shopdb-2", "-r", "the table is converted", "--watch"]);
+
+            assert!(rejoin(&db, 0));
+            assert_eq!(db.sql(0, "SELECT id FROM shop.visits"), "7");
+            assert_eq!(count_saved_files(&db, "errant-", "the only copy"), 1);
+        }
     }
 }

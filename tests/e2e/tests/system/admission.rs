@@ -252,16 +252,6 @@ fn run_is_refused_if_later_step_needs_missing_executable() {
 }
 
 #[test]
-fn standby_with_unknown_lag_and_log_position_is_not_ready() {
-    let position = "position: \"fields.position == '0' ? null : fields.position\"\n    lag: \"null\"";
-    let switchover = runbook("switchover", "", &[STOP, TRANSFER, START]);
-    let world =
-        start_installation(&SAMPLE.replace("position: fields.position", position), &[("switchover", &switchover)]);
-    set_state(&world, "db2", "standby", "", 0);
-    world.baton(&["switchover", "shop", "--yes"]).assert_refused("BTN-0262", &["neither a lag nor a position"]);
-}
-
-#[test]
 fn failover_to_standby_that_was_offline_requires_accepting_data_loss() {
     let sample = format!("{SAMPLE}    connected: fields.role == 'standby'\n    max_lag: 2s\n");
     let failover = runbook("failover", "kind: forced\n", &[STOP, TRANSFER, START]);

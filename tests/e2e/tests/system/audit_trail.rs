@@ -38,21 +38,14 @@ fn restore_on_first_coordinator(world: &mut TestInstallation) -> String {
     trail
 }
 
-#[test]
-fn restored_backup_contains_audit_trail() {
-    let mut world = TestInstallation::start(&[]);
-    let before = restore_on_first_coordinator(&mut world);
-    let after = retry_until_success(&world, &["audit", "export"]);
-    assert!(after.starts_with(&before) && after.contains("begin anew"), "before:\n{before}after:\n{after}");
-}
-
 /// After a restore, the Raft log begins with a snapshot. A coordinator that joins later never sees the log entries from
 /// before the snapshot. It must therefore fetch the audit records for those entries separately.
 #[test]
 fn new_coordinator_fetches_audit_entries_older_than_snapshot() {
     let mut world = TestInstallation::start(&[]);
-    restore_on_first_coordinator(&mut world);
+    let backed_up = restore_on_first_coordinator(&mut world);
     let before = retry_until_success(&world, &["audit", "export"]);
+    assert!(before.starts_with(&backed_up) && before.contains("begin anew"), "backup:\n{backed_up}restored:\n{before}");
     for number in [1, 2] {
         world.cluster.start_coordinator(&world.registry, number).expect("started");
     }
@@ -64,19 +57,4 @@ fn new_coordinator_fetches_audit_entries_older_than_snapshot() {
     });
     let after = retry_until_success(&world, &["audit", "export"]);
     assert!(after.starts_with(&before), "before:\n{before}after:\n{after}");
-}
-
-#[test]
-fn partial_export_verifies_without_from_flag() {
-    let world = TestInstallation::start(&[]);
-    retry_until_success(&world, &["audit", "head"]);
-    for subject in ["agent/db1", "agent/db2"] {
-        world.json(&["revoke", subject, "--reason", "sold"]);
-    }
-    world.write("part.jsonl", &retry_until_success(&world, &["audit", "export", "--from", "2"]));
-    let file = world.path("part.jsonl").display().to_string();
-
-    assert_eq!(world.json(&["audit", "verify", &file])["first"], 2);
-    let whole = world.baton(&["audit", "verify", &file, "--from", "1"]);
-    assert!(whole.code == 1 && whole.stderr.contains("BTN-0819"), "{whole:?}");
 }

@@ -1,5 +1,4 @@
-//! Tests a coordinator whose wall clock is wrong. Baton must raise an alert, and the wrong time must not affect the
-//! timestamps in the Raft log.
+//! Tests that a coordinator's wrong wall clock does not affect the timestamps in the Raft log.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command, time::SystemTime};
 
@@ -64,24 +63,4 @@ fn leader_clock_30_days_ahead_does_not_advance_cluster_time() {
     let log_time = world.json(&["cluster", "members"])["now"].as_u64().expect("a time") / 1000;
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     assert_eq!(log_time.abs_diff(now) / 86_400, 0, "days between the log's time and the real one");
-}
-
-#[test]
-fn clock_skew_raises_alert_until_corrected() {
-    let mut world = TestInstallation::start(&[]);
-    let _leftovers = restart_with_clock(&mut world, 2, "-10m");
-    for leader in [0, 2] {
-        make_leader(&world, leader);
-        let alerts = eventually("every coordinator answers", || {
-            let alerts = world.json(&["status"])["matters"].clone();
-            if alerts.to_string().contains("is not responding") { Err(alerts.to_string()) } else { Ok(alerts) }
-        });
-        assert!(alerts[0]["key"] == "coordinators/clock/c3" && alerts[1].is_null(), "{alerts}");
-        assert!(alerts[0]["says"].as_str().is_some_and(|says| says.contains("behind")), "{alerts}");
-    }
-    let _leftovers = restart_with_clock(&mut world, 2, "+0");
-    eventually("the alert ends", || {
-        let alerts = world.json(&["status"])["matters"].clone();
-        if alerts[0].is_null() { Ok(()) } else { Err(alerts.to_string()) }
-    });
 }

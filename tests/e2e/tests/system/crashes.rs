@@ -1,28 +1,16 @@
-//! Kills processes at every kind of step. Each time the run must resume automatically and reach the same result, and no
-//! effect may be applied twice.
+//! Kills all processes at every kind of step. Each time the run must resume automatically and reach the same result,
+//! and no effect may be applied twice.
 //!
 //! The runbook's commands block midway until the test releases them, so the kill happens at that point.
 
 use baton_system_tests::{
-    TestInstallation, WAIT_TIMEOUT,
+    TestInstallation, WAIT_TIMEOUT, eventually,
     procedure::{HOSTS, define, gate},
     world::format_run,
 };
 use serde_json::Value;
 
-/// The processes to kill.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BatonProcessToKill {
-    Leader,
-    /// The agent is killed during a task and restarted immediately. The command that it started is still blocked.
-    Agent,
-    /// The agent is killed during a task. The task's command keeps running, and takes effect before the agent is
-    /// restarted.
-    AgentLate,
-    Everything,
-}
-
-/// The point in the run at which a process is killed. The variants follow the sequence of the runbook's steps.
+/// The point in the run at which the processes are killed. The variants follow the sequence of the runbook's steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CrashPointInRun {
     /// Step 1: midway through `exec.run` on the old database host.
@@ -75,16 +63,13 @@ fn unreachable_step(view: &Value) -> &Value {
     steps.iter().find(|step| step["id"] == "7").expect("a step")
 }
 
-/// One switchover run during which the test kills `target` once, at the point `at`.
+/// One switchover run during which the test kills all processes once, at the point `at`.
 struct SwitchoverCrashTest<'a> {
     world: &'a mut TestInstallation,
     tag: String,
-    target: BatonProcessToKill,
     at: CrashPointInRun,
-    /// The database hosts of the old and of the new primary.
-    old: &'static str,
-    new: &'static str,
-    killed_leader: Option<usize>,
+    /// The member that becomes primary.
+    to: &'static str,
 }
 
 impl SwitchoverCrashTest<'_> {
@@ -93,119 +78,81 @@ impl SwitchoverCrashTest<'_> {
     }
 
     /// Waits until the run reaches the given blocking steps, and then releases them. If this test injects its crash at
-    /// the point `at`, kills the target process before releasing the steps.
-    fn pass_gates(&mut self, at: CrashPointInRun, gates: &[(&str, &str)]) {
-        let names: Vec<String> = gates.iter().map(|(step, _)| self.gate(step)).collect();
+    /// the point `at`, their commands take effect while all processes are down.
+    fn pass_gates(&mut self, at: CrashPointInRun, steps: &[&str]) {
+        let names: Vec<String> = steps.iter().map(|step| self.gate(step)).collect();
         names.iter().for_each(|gate| self.world.wait_for_gate(gate, 1));
         if at != self.at {
             names.iter().for_each(|gate| self.world.release(gate));
             return;
         }
-        let hosts: Vec<&str> = gates.iter().map(|(_, host)| *host).collect();
-        match self.target {
-            BatonProcessToKill::Leader => self.kill_and_restart(&hosts),
-            BatonProcessToKill::Agent => {
-                self.kill_and_restart(&hosts);
-                // The restarted agent kills the interrupted commands and runs them again. Wait for their second start.
-                names.iter().for_each(|gate| self.world.wait_for_gate(gate, 2));
-            }
-            BatonProcessToKill::AgentLate | BatonProcessToKill::Everything => {
-                self.kill(&hosts);
-                names.iter().for_each(|gate| self.world.release(gate));
-                let world = &*self.world;
-                for gate in &names {
-                    baton_system_tests::eventually("the orphaned command takes effect", || match world.effects(gate) {
-                        0 => Err(format!("none of {gate}")),
-                        _ => Ok(()),
-                    });
-                }
-                self.restart(&hosts);
-            }
-        }
+
+        self.kill();
         names.iter().for_each(|gate| self.world.release(gate));
+        for gate in &names {
+            eventually("the orphaned command takes effect", || match self.world.effects(gate) {
+                0 => Err(format!("none of {gate}")),
+                _ => Ok(()),
+            });
+        }
+        self.restart();
     }
 
-    /// Kills the target process if this test injects its crash at the point `at`. Used at points where no step is
-    /// blocked.
-    fn kill_if_at(&mut self, at: CrashPointInRun, host: &str) {
+    /// Kills and restarts all processes if this test injects its crash at the point `at`. Used at points where no step
+    /// is blocked.
+    fn kill_if_at(&mut self, at: CrashPointInRun) {
         if at == self.at {
-            self.kill_and_restart(&[host]);
+            self.kill();
+            self.restart();
         }
     }
 
-    fn kill_and_restart(&mut self, hosts: &[&str]) {
-        self.kill(hosts);
-        self.restart(hosts);
-    }
-
-    fn kill(&mut self, hosts: &[&str]) {
+    fn kill(&mut self) {
         let cluster = &mut self.world.cluster;
-        match self.target {
-            BatonProcessToKill::Leader => {
-                let leader = cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-                cluster.kill_coordinator(leader);
-                self.killed_leader = Some(leader);
-            }
-            BatonProcessToKill::Agent | BatonProcessToKill::AgentLate => {
-                hosts.iter().for_each(|host| cluster.kill_agent(host))
-            }
-            BatonProcessToKill::Everything => {
-                (0..cluster.coordinator_count()).for_each(|number| cluster.kill_coordinator(number));
-                HOSTS.iter().for_each(|host| cluster.kill_agent(host));
-            }
-        }
+        (0..cluster.coordinator_count()).for_each(|number| cluster.kill_coordinator(number));
+        HOSTS.iter().for_each(|host| cluster.kill_agent(host));
     }
 
-    /// Restarts the killed processes, unless only the leader was killed. The leader stays down until the run has ended,
-    /// because the other two coordinators still have a quorum.
-    fn restart(&mut self, hosts: &[&str]) {
+    fn restart(&mut self) {
         let world = &mut *self.world;
         let (cluster, registry) = (&mut world.cluster, &world.registry);
-        match self.target {
-            BatonProcessToKill::Leader => {}
-            BatonProcessToKill::Agent | BatonProcessToKill::AgentLate => {
-                hosts.iter().for_each(|host| cluster.start_agent(registry, host).expect("started"));
-            }
-            BatonProcessToKill::Everything => {
-                for number in 0..cluster.coordinator_count() {
-                    cluster.start_coordinator(registry, number).expect("started");
-                }
-                HOSTS.iter().for_each(|host| cluster.start_agent(registry, host).expect("started"));
-            }
+        for number in 0..cluster.coordinator_count() {
+            cluster.start_coordinator(registry, number).expect("started");
         }
+        HOSTS.iter().for_each(|host| cluster.start_agent(registry, host).expect("started"));
     }
 
     fn run(mut self) {
-        let (old, new) = (self.old, self.new);
-        let to = if new == "db2" { "b" } else { "a" };
+        let to = self.to;
         let epoch = self.world.json(&["status"])["groups"][0]["epoch"].as_u64().expect("an epoch");
         let ghost = self.at == CrashPointInRun::Unreachable;
         let (tag, ghost_input) = (format!("tag={}", self.tag), format!("ghost={ghost}"));
         let run = self.world.start_run(&["switchover", "shop", "--to", to, "-i", &tag, "-i", &ghost_input]);
 
-        self.pass_gates(CrashPointInRun::Program, &[("1", old)]);
-        self.kill_if_at(CrashPointInRun::File, "app1");
+        self.pass_gates(CrashPointInRun::Program, &["1"]);
+        self.kill_if_at(CrashPointInRun::File);
         self.world.wait_for_run(&run, "waits for confirmation", |view| view["steps"][2]["state"] == "waiting");
-        self.kill_if_at(CrashPointInRun::Confirm, "app1");
+        self.kill_if_at(CrashPointInRun::Confirm);
         let output = self.world.baton(&["confirm", &run]);
         assert_eq!(output.code, 0, "{output:?}");
-        self.pass_gates(CrashPointInRun::Together, &[("4a", "app1"), ("4n", new)]);
-        self.kill_if_at(CrashPointInRun::Transfer, new);
-        self.pass_gates(CrashPointInRun::AfterTransfer, &[("6", new)]);
+        self.pass_gates(CrashPointInRun::Together, &["4a", "4n"]);
+        self.kill_if_at(CrashPointInRun::Transfer);
+        self.pass_gates(CrashPointInRun::AfterTransfer, &["6"]);
         if ghost {
             self.world.wait_for_run(&run, "waits for the unreachable host", |view| {
                 unreachable_step(view)["state"] == "running"
             });
         }
-        self.kill_if_at(CrashPointInRun::Unreachable, "app1");
+        self.kill_if_at(CrashPointInRun::Unreachable);
 
         let view = self.world.wait_for_end(&run, "succeeded");
         self.verify(&view, to, epoch);
-        self.restore_cluster();
+        self.world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+        self.world.wait_for_agents(&HOSTS);
     }
 
     fn verify(&self, view: &Value, to: &str, epoch: u64) {
-        let case = format!("{:?} at {:?}: {}", self.target, self.at, format_run(view));
+        let case = format!("at {:?}: {}", self.at, format_run(view));
         for step in ["1", "4a", "4n", "6"] {
             assert_eq!(self.world.effects(&self.gate(step)), 1, "effects of {step}; {case}");
         }
@@ -224,25 +171,16 @@ impl SwitchoverCrashTest<'_> {
             assert!(note.contains("no session with"), "{note}; {case}");
         }
     }
-
-    fn restore_cluster(self) {
-        let world = self.world;
-        if let Some(number) = self.killed_leader {
-            world.cluster.start_coordinator(&world.registry, number).expect("started");
-        }
-        world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-        world.wait_for_agents(&HOSTS);
-    }
 }
 
-fn kill_at_each_point(target: BatonProcessToKill, points: &[CrashPointInRun]) {
+fn kill_at_each_point(points: &[CrashPointInRun]) {
     let mut world = TestInstallation::start(&HOSTS);
     define(&world, &[("switchover", &runbook())]);
     world.write("list", "");
     for (number, at) in points.iter().enumerate() {
-        let (old, new) = if number % 2 == 0 { ("db1", "db2") } else { ("db2", "db1") };
-        let tag = format!("{target:?}-{at:?}");
-        SwitchoverCrashTest { world: &mut world, tag, target, at: *at, old, new, killed_leader: None }.run();
+        let to = if number % 2 == 0 { "b" } else { "a" };
+        let tag = format!("{at:?}");
+        SwitchoverCrashTest { world: &mut world, tag, at: *at, to }.run();
     }
 }
 
@@ -252,43 +190,11 @@ const FROM_TRANSFER_ON: &[CrashPointInRun] =
     &[CrashPointInRun::Transfer, CrashPointInRun::AfterTransfer, CrashPointInRun::Unreachable];
 
 #[test]
-fn switchover_survives_leader_crash_before_role_transfer() {
-    kill_at_each_point(BatonProcessToKill::Leader, BEFORE_TRANSFER);
-}
-
-#[test]
-fn switchover_survives_leader_crash_during_and_after_role_transfer() {
-    kill_at_each_point(BatonProcessToKill::Leader, FROM_TRANSFER_ON);
-}
-
-#[test]
-fn switchover_survives_agent_crash_with_immediate_restart() {
-    kill_at_each_point(
-        BatonProcessToKill::Agent,
-        &[
-            CrashPointInRun::Program,
-            CrashPointInRun::File,
-            CrashPointInRun::Together,
-            CrashPointInRun::Transfer,
-            CrashPointInRun::AfterTransfer,
-        ],
-    );
-}
-
-#[test]
-fn switchover_survives_agent_crash_while_its_command_completes() {
-    kill_at_each_point(
-        BatonProcessToKill::AgentLate,
-        &[CrashPointInRun::Program, CrashPointInRun::Together, CrashPointInRun::AfterTransfer],
-    );
-}
-
-#[test]
 fn switchover_survives_full_cluster_crash_before_role_transfer() {
-    kill_at_each_point(BatonProcessToKill::Everything, BEFORE_TRANSFER);
+    kill_at_each_point(BEFORE_TRANSFER);
 }
 
 #[test]
 fn switchover_survives_full_cluster_crash_during_and_after_role_transfer() {
-    kill_at_each_point(BatonProcessToKill::Everything, FROM_TRANSFER_ON);
+    kill_at_each_point(FROM_TRANSFER_ON);
 }

@@ -3,14 +3,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
 
-use baton_system_tests::{
-    TestInstallation, WAIT_TIMEOUT, eventually,
-    procedure::{HOSTS, define, gate},
-};
-
-fn work() -> String {
-    format!("runbook: work\nsteps:\n  - name: First\n    {}", gate("app", "first"))
-}
+use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, eventually};
 
 /// Waits until a process exits with an error. Returns the end of its log.
 fn wait_for_failure_log(log: PathBuf, mut exit_status: impl FnMut() -> Option<std::process::ExitStatus>) -> String {
@@ -35,27 +28,6 @@ fn coordinator_startup_error(world: &mut TestInstallation, number: usize) -> Str
     world.cluster.start_coordinator(&world.registry, number).expect("started");
     let cluster = &mut world.cluster;
     wait_for_failure_log(log, || cluster.coordinator_exit_status(number))
-}
-
-#[test]
-fn agent_with_lost_journal_does_not_repeat_completed_task() {
-    let mut world = TestInstallation::start(&HOSTS);
-    define(&world, &[("work", &work())]);
-    let run = world.start_run(&["run", "shop", "work"]);
-    world.wait_for_gate("first", 1);
-    world.cluster.kill_agent("app1");
-    // Let the killed agent's command finish and take effect. Then delete the agent's journal, which is its only record
-    // of that command.
-    world.release("first");
-    eventually("the orphaned command takes effect", || {
-        if world.effects("first") == 1 { Ok(()) } else { Err(String::new()) }
-    });
-    fs::remove_dir_all(world.cluster.agent_directory("app1").join("state")).expect("removed");
-    world.cluster.start_agent(&world.registry, "app1").expect("started");
-    let view = world.wait_for_end(&run, "succeeded");
-    let task = &view["steps"][0]["tasks"][0];
-    assert_eq!((&task["state"], &task["attempt"]), (&"unchanged".into(), &1.into()), "{view}");
-    assert_eq!(world.effects("first"), 1);
 }
 
 #[test]

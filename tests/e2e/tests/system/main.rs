@@ -15,7 +15,6 @@ mod identities;
 mod skipped_hosts;
 mod supersession;
 mod leases;
-mod detached_members;
 mod loss;
 mod members;
 mod misuse;

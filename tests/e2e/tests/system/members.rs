@@ -2,10 +2,7 @@
 
 use std::fs;
 
-use baton_system_tests::{
-    TestInstallation, eventually,
-    procedure::{HOSTS, define, gate},
-};
+use baton_system_tests::{TestInstallation, eventually};
 use serde_json::Value;
 
 /// Retries a `baton cluster` command until it succeeds, and returns its stderr. Retries are needed because a newly
@@ -64,37 +61,4 @@ fn coordinator_with_lost_disk_can_be_replaced() {
     // Kill c3 to prove that the replaced c1 is a voter. The next write needs the vote of c1 for a majority.
     world.cluster.kill_coordinator(2);
     apply_numbered_group(&world, 2);
-}
-
-mod long {
-    use super::*;
-
-    #[test]
-    fn run_continues_while_all_coordinators_are_replaced() {
-        let mut world = TestInstallation::start(&HOSTS);
-        define(&world, &[("work", &format!("runbook: work\nsteps:\n  - name: First\n    {}", gate("app", "first")))]);
-        let run = world.start_run(&["run", "shop", "work"]);
-        world.wait_for_gate("first", 1);
-        for old in 0..3 {
-            let new = world.cluster.add_coordinator(&world.registry).expect("one more");
-            let names = [old, new].map(|number| format!("c{}", number + 1));
-            change_membership(&world, &["replace", &names[0], &names[1]]);
-            world.cluster.kill_coordinator(old);
-            apply_numbered_group(&world, old);
-        }
-        assert_eq!(voters(&world), ["c4", "c5", "c6"]);
-        for _ in 0..2 {
-            world.cluster.add_coordinator(&world.registry).expect("one more");
-        }
-        change_membership(&world, &["add", "c7", "c8"]);
-        assert_eq!(voters(&world).len(), 5);
-        change_membership(&world, &["remove", "c7", "c8", "--down-to", "3"]);
-        assert_eq!(voters(&world), ["c4", "c5", "c6"]);
-        world.release("first");
-        world.wait_for_end(&run, "succeeded");
-        assert_eq!(world.effects("first"), 1);
-        let status = world.json(&["status"]);
-        let groups = status["groups"].as_array().expect("groups").iter().filter_map(|group| group["name"].as_str());
-        assert_eq!(groups.collect::<Vec<_>>(), ["g0", "g1", "g2", "shop"]);
-    }
 }

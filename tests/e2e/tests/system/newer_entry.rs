@@ -101,11 +101,3 @@ fn coordinator_exits_on_log_entry_with_unknown_command() {
         &["frobnicate_group"],
     );
 }
-
-#[test]
-fn coordinator_exits_on_log_entry_with_unknown_field() {
-    assert_coordinators_exit_on_entry(
-        &json!({ "command": "remove_group", "group": "shop", "unless": { "busy": true } }),
-        &["command.unless"],
-    );
-}

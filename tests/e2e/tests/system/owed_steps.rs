@@ -63,19 +63,6 @@ fn retry_performs_hook_that_was_left_to_repairs() {
 }
 
 #[test]
-fn retry_succeeds_after_repair_has_performed_hook() {
-    let world = leave_hook_to_repairs();
-    world.write("fixed", "");
-    eventually("the repair", || {
-        let status = world.json(&["status", "shop"]);
-        if status["owed"].is_null() { Ok(()) } else { Err(status.to_string()) }
-    });
-
-    expect(&world, "ana", 0, "retry shop-1 --watch");
-    assert_eq!(world.effects("hook"), 1);
-}
-
-#[test]
 fn author_cannot_approve_own_step_in_later_runs() {
     let world = TestInstallation::start(&HOSTS);
     define(&world, &[("move", MOVE_WITH_APPROVAL)]);

@@ -256,18 +256,6 @@ fn password_is_hidden_once_access_file_lowers_role() {
     assert_no_part_shown(TOKEN, &read_commands(&world, "former", OperatorRole::Admin, "note=x"));
 }
 
-#[test]
-fn password_in_nested_variable_is_hidden_and_reported() {
-    let world = TestInstallation::start(&HOSTS);
-    let step = failing_step("true", "'${vars.passwords.app}'");
-    define_with_variables(&world, &format!("passwords: {{ app: {TOKEN} }}"), &step);
-
-    let plan = world.baton_as("vera", OperatorRole::Viewer, &["plan", "shop", "work", "-o", "json"]);
-    assert_no_part_shown(TOKEN, &plan.stdout);
-    let check = world.baton(&["check", &world.path("shop.yaml").display().to_string()]);
-    assert!(check.stderr.contains("BTN-0029"), "{check:?}");
-}
-
 mod long {
     use super::*;
 

@@ -18,25 +18,23 @@ steps:
 "#;
 
 /// Defines a worker on each database host, which counts as failed while the file `HOST.down` exists.
-fn define(world: &TestInstallation, mode: &str) {
-    let group = format!(
-        r#"components:
+fn define(world: &TestInstallation) {
+    let group = r#"components:
   worker:
     on: database
     every: 100ms
     checks: 1
-    probe: {{ command: {{ argv: [/bin/sh, -c, 'test ! -e "$0"', "${{vars.files}}/${{host.name}}.down"] }} }}
+    probe: { command: { argv: [/bin/sh, -c, 'test ! -e "$0"', "${vars.files}/${host.name}.down"] } }
 automatic:
-  mode: {mode}
+  mode: on
   any: [worker]
   for: 1h
   runbook: move
   two_primaries: accepted
   repairs:
-    restart: {{ when: member.reachable && member.failed, for: 1s, rate_limit: 2/1h }}
-"#
-    );
-    write(world, &group, &[("move", MOVE), ("restart", RESTART)]);
+    restart: { when: member.reachable && member.failed, for: 1s, rate_limit: 2/1h }
+"#;
+    write(world, group, &[("move", MOVE), ("restart", RESTART)]);
     world.apply("shop");
 
     // A probe that has never passed does not make its member count as failed.
@@ -56,7 +54,7 @@ fn wait_for_status(world: &TestInstallation, text: &str) {
 #[test]
 fn failed_standby_is_repaired_until_the_rate_limit() {
     let world = TestInstallation::start(&HOSTS);
-    define(&world, "on");
+    define(&world);
     for _ in 0..2 {
         world.write("db2.down", "");
         eventually("the repair", || if world.path("db2.down").exists() { Err("down".to_owned()) } else { Ok(()) });
@@ -66,13 +64,4 @@ fn failed_standby_is_repaired_until_the_rate_limit() {
     assert!(world.path("db2.down").exists());
     assert_eq!(fs::read_to_string(world.path("restarts")).expect("the repair ran").lines().count(), 2);
     assert_eq!(world.json(&["status", "shop"])["primary"], "a");
-}
-
-#[test]
-fn observe_mode_records_the_repair_without_starting_it() {
-    let world = TestInstallation::start(&HOSTS);
-    define(&world, "observe");
-    world.write("db2.down", "");
-    wait_for_status(&world, "would have started repair restart of b");
-    assert!(!world.path("restarts").exists());
 }

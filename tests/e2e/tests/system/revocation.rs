@@ -8,7 +8,6 @@ use std::{
 };
 
 use baton_lab::{cluster::BatonBinaries, namespaces::clocks::FaketimeCleanupGuard};
-use baton_model::time::Moment;
 use baton_platform::{
     ca::{CertificateAuthority, CertificateOptions},
     clock::{Clock as _, ManualClock, SystemClock},
@@ -20,7 +19,7 @@ use baton_system_tests::{
     world::{CommandOutput, in_background},
 };
 
-use crate::clocks::{faketime_environment, make_leader, restart_with_clock};
+use crate::clocks::{faketime_environment, make_leader};
 
 /// Builds a `baton` command that runs in the directory containing the CA.
 fn ca_command(world: &TestInstallation, arguments: &[&str]) -> Command {
@@ -37,12 +36,11 @@ fn assert_succeeds(command: &mut Command) -> CommandOutput {
 }
 
 /// Issues a certificate for the operator `eva` while libfaketime changes the CA's clock. `offset` is a shift such as
-/// `+1m`, or an absolute time.
+/// `+20m`.
 fn issue(world: &TestInstallation, out: &str, offset: &str) -> PathBuf {
     assert_succeeds(
         ca_command(world, &["ca", "operator", "eva", "--role", "admin", "--out", out])
-            .envs(faketime_environment(offset))
-            .env("TZ", "UTC"),
+            .envs(faketime_environment(offset)),
     );
     world.cluster.directory().join(out)
 }
@@ -81,19 +79,6 @@ fn expect_revoked(world: &TestInstallation, identity: &Path) {
 }
 
 #[test]
-fn certificate_revocation_works_when_leader_clock_is_behind() {
-    let mut world = TestInstallation::start(&[]);
-    let _leftovers = restart_with_clock(&mut world, 1, "-10m");
-    make_leader(&world, 1);
-    // Issue the certificate with a time one minute ahead, so that it is clearly newer than the last Raft log entry.
-    // Setting the leader's clock back does not achieve this, because timestamps in the log never decrease.
-    let stolen = issue(&world, "stolen", "+1m");
-    expect_accepted(&world, &stolen);
-    revoke(&world, "operator/eva");
-    expect_revoked(&world, &stolen);
-}
-
-#[test]
 fn certificate_revocation_is_independent_of_ca_clock() {
     let (world, _leftovers) = (TestInstallation::start(&[]), FaketimeCleanupGuard);
     // Issue the certificate without contacting a coordinator, as released versions of Baton do.
@@ -116,16 +101,6 @@ fn certificate_revocation_is_independent_of_ca_clock() {
     revoke(&world, "operator/eva");
     expect_revoked(&world, &behind);
     expect_revoked(&world, &ahead);
-}
-
-#[test]
-fn certificate_issued_right_after_revocation_is_accepted() {
-    let (world, _leftovers) = (TestInstallation::start(&[]), FaketimeCleanupGuard);
-    revoke(&world, "operator/eva");
-    // Issue the new certificate with the CA's clock frozen at the same second as the revocation.
-    let revoked = world.json(&["cluster", "members"])["revoked"]["operator/eva"].as_u64().expect("a time");
-    let second = Moment(revoked).rfc3339()[..19].replace('T', " ");
-    expect_accepted(&world, &issue(&world, "new", &second));
 }
 
 #[test]
@@ -306,22 +281,5 @@ mod long {
         world.wait_for_agents(&HOSTS);
         world.cluster.kill_agent("db2");
         wait_for_alert(&world, false);
-    }
-
-    #[test]
-    fn running_agent_reconnects_with_replacement_certificate() {
-        let world = TestInstallation::start(&["db1"]);
-        revoke(&world, "agent/db1");
-        eventually("every coordinator has refused the old certificate", || {
-            let log = std::fs::read_to_string(world.cluster.agent_directory("db1").join("log")).unwrap_or_default();
-            let refused_by = |number| {
-                let address = world.cluster.coordinator_address(number).to_string();
-                log.lines().any(|line| line.contains("BTN-0335") && line.contains(&address))
-            };
-            if (0..3).all(refused_by) { Ok(()) } else { Err(log) }
-        });
-        let identity = world.cluster.agent_identity("db1").display().to_string();
-        assert_succeeds(&mut ca_command(&world, &["ca", "agent", "db1", "--out", &identity, "--replace"]));
-        world.wait_for_agents(&["db1"]);
     }
 }

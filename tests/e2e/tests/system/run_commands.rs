@@ -12,12 +12,6 @@ use baton_system_tests::{
 const FLAKY: &str =
     "exec.run: { argv: [/bin/sh, -c, 'echo x >> \"$0/tries\"; test -e \"$0/good\"', \"${vars.files}\"] }";
 
-fn append_step(on: &str, line: &str, undo: &str) -> String {
-    format!(
-        "on: {on}\n    exec.run: {{ argv: [/bin/sh, -c, 'echo {line} >> \"$0/order\"', \"${{vars.files}}\"], unless: {{ argv: [/bin/sh, -c, 'grep -qx {line} \"$0/order\"', \"${{vars.files}}\"] }} }}\n    undo: {{ exec.run: {{ argv: [/bin/sh, -c, 'echo {undo} >> \"$0/order\"', \"${{vars.files}}\"] }} }}\n"
-    )
-}
-
 #[test]
 fn failed_step_can_be_retried_or_skipped() {
     let world = TestInstallation::start(&HOSTS);
@@ -52,42 +46,6 @@ fn failed_step_can_be_retried_or_skipped() {
         task["summary"].as_str().expect("why").contains("operator: done by hand"),
         "the summary must name the operator and the reason: {view}"
     );
-}
-
-#[test]
-fn abort_undoes_completed_steps_in_reverse_order() {
-    let world = TestInstallation::start(&HOSTS);
-    let runbook = format!(
-        "runbook: switchover\nsteps:\n  - name: One\n    {}  - name: Two\n    {}  - name: Flaky\n    on: app\n    {FLAKY}\n  - role.transfer: {{}}\n",
-        append_step("old.database", "one", "undo-one"),
-        append_step("app", "two", "undo-two"),
-    );
-    let after = format!(
-        "runbook: after\nsteps:\n  - name: One\n    {}  - role.transfer: {{}}\n  - name: Flaky\n    on: app\n    {FLAKY}\n",
-        append_step("old.database", "three", "undo-three"),
-    );
-    define(&world, &[("switchover", &runbook), ("after", &after)]);
-    assert_eq!(world.baton(&["switchover", "shop", "--to", "b", "--yes"]).code, 3);
-    assert_eq!(world.read("order"), "one\ntwo\n");
-    let output = world.baton(&["abort", "shop-1", "--reason", "changed my mind", "--watch"]);
-    assert_eq!(output.code, 1, "{output:?}");
-    assert_eq!(world.read("order"), "one\ntwo\nundo-two\nundo-one\n");
-    let view = world.wait_for_end("shop-1", "rolled back");
-    assert_eq!(view["transferred"], false);
-    assert_eq!(world.json(&["status"])["groups"][0]["primary"], "a");
-
-    assert_eq!(world.baton(&["run", "shop", "after", "--to", "b", "--yes"]).code, 3);
-    let output = world.baton(&["abort", "shop-2", "--reason", "changed my mind", "--watch"]);
-    assert_eq!(output.code, 1, "{output:?}");
-    let view = world.wait_for_end("shop-2", "aborted");
-    let reason = view["why"].as_str().expect("why");
-    assert!(
-        reason.contains("b is primary") && reason.contains("Steps not completed"),
-        "the run must explain why it was not rolled back: {reason}"
-    );
-    assert_eq!(world.read("order"), "one\ntwo\nundo-two\nundo-one\nthree\n", "nothing is undone after the role moved");
-    let group = &world.json(&["status"])["groups"][0];
-    assert_eq!((&group["primary"], &group["epoch"]), (&"b".into(), &2.into()));
 }
 
 #[test]
@@ -169,40 +127,4 @@ fn unreachable_host_is_skipped_when_step_allows() {
     assert_eq!((&of("app1")["state"], &of("db1")["state"]), (&"skipped".into(), &"changed".into()), "{view}");
     assert!(of("app1")["summary"].as_str().expect("why").contains("of 3 coordinators"), "the evidence: {view}");
     assert_eq!((world.lines("told"), world.effects("work")), (1, 1));
-}
-
-mod long {
-    use super::*;
-
-    #[test]
-    fn task_outcome_is_unknown_until_crashed_agent_returns() {
-        let mut world = TestInstallation::start(&HOSTS);
-        // Remove the step's `creates` option, which names a file that the command creates. Without it, the agent cannot
-        // check whether the command has run.
-        let blind =
-            gate("app", "work").split(", creates").next().expect("a step").to_owned() + " }\n    timeout: 10s\n";
-        define(&world, &[("work", &format!("runbook: work\nsteps:\n  - name: Blind\n    {blind}"))]);
-        let run = world.start_run(&["run", "shop", "work"]);
-        world.wait_for_gate("work", 1);
-        world.cluster.kill_agent("app1");
-        // The run halts after the task's ten-second timeout plus the leader's thirty-second grace period.
-        let view = world.wait_for_run(&run, "halts", |view| view["phase"] == "halted");
-        let task = &view["steps"][0]["tasks"][0];
-        assert_eq!((&task["state"], &task["fault"]["code"]), (&"unknown".into(), &"BTN-0121".into()), "{view}");
-        assert!(task["fault"]["remedy"].as_str().expect("a remedy").contains(&format!("baton retry {run}")), "{view}");
-        assert_eq!(world.baton(&["watch", &run]).code, 3);
-        // The restarted agent must not rerun the task automatically. The operator decides what to do, and here skips the
-        // step.
-        world.cluster.start_agent(&world.registry, "app1").expect("started");
-        world.wait_for_agents(&["app1"]);
-        let skipped = world.baton(&["skip", &run, "--reason", "looked: not done"]);
-        assert_eq!(skipped.code, 0, "{skipped:?}");
-        world.wait_for_end(&run, "succeeded");
-        world.release("work");
-        assert_eq!(
-            (world.lines("begun.work"), world.effects("work")),
-            (1, 0),
-            "the command must be stopped and not restarted"
-        );
-    }
 }

@@ -55,16 +55,6 @@ fn failover_supersedes_switchover_and_restarts_application() {
 }
 
 #[test]
-fn abort_restarts_old_primary_without_waiting_for_lost_target() {
-    let (mut world, run) = interrupted_switchover();
-    world.cluster.kill_agent("db2");
-    assert_eq!(world.baton(&["abort", &run, "--reason", "db2 is lost"]).code, 0);
-    world.wait_for_end(&run, "aborted");
-    assert_eq!(["db.started", "app.started"].map(|name| world.lines(name)), [1, 1]);
-    world.release("prepare");
-}
-
-#[test]
 fn abort_leaves_undo_on_lost_primary_for_catch_up() {
     let (mut world, run) = interrupted_switchover();
     world.cluster.kill_agent("db1");

@@ -6,7 +6,7 @@ use baton_test_kit::repository;
 
 const SET_UP: &str = r#"
 git init --quiet && echo target >.gitignore && mkdir target && echo 1 >code.rs || exit
-. "$0"
+. "$0/budget.sh" && . "$0/release.sh"
 steady() { printf 'steady ' >&3; }
 fragile() { printf 'fragile ' >&3; [ ! -e target/broken ]; }
 suite() { release steady fragile 3>&1 >/dev/null; echo "$?"; }
@@ -15,7 +15,7 @@ suite() { release steady fragile 3>&1 >/dev/null; echo "$?"; }
 fn run_script(script: &str) -> String {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = Command::new("sh");
-    command.args(["-uc", &format!("{SET_UP}{script}")]).arg(repository::root().join("tests/support/release.sh"));
+    command.args(["-uc", &format!("{SET_UP}{script}")]).arg(repository::root().join("tests/support"));
 
     let output = command.current_dir(&directory).output().expect("sh runs");
     assert!(output.status.success(), "{output:?}");
@@ -37,6 +37,12 @@ fn edit_repeats_every_part_starting_with_the_failed() {
 #[test]
 fn edit_during_the_suite_fails_it() {
     assert_eq!(run_script("fragile() { echo 2 >code.rs; }; suite"), "steady 1\n");
+}
+
+#[test]
+fn suite_fails_beyond_its_budget_of_installations() {
+    let parts = r#"steady() { seq 2 >>"$BATON_INSTALLATIONS"; }; fragile() { echo 3 >>"$BATON_INSTALLATIONS"; }"#;
+    assert_eq!(run_script(&format!("{parts}; release_budget=3; suite; release_budget=2; suite")), "0\n1\n");
 }
 
 /// Uses the real test runner, whose output and configuration the script depends on.

@@ -5,11 +5,13 @@
 
 use std::{
     collections::BTreeMap,
-    fs, io,
+    fs,
+    io::{self, Write as _},
     net::SocketAddr,
     os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
+    sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -56,6 +58,18 @@ pub(crate) fn program_directories() -> Result<Vec<PathBuf>> {
     }
     let current_exe = std::env::current_exe().context("cannot find the current executable")?;
     Ok(current_exe.ancestors().skip(1).map(Path::to_owned).collect())
+}
+
+/// Adds a line to the file from which `tests/support/budget.sh` counts the installations of a suite. A test that is run
+/// again adds the same lines.
+fn record_installation() -> io::Result<()> {
+    static STARTED: AtomicUsize = AtomicUsize::new(0);
+    let Some(path) = std::env::var_os("BATON_INSTALLATIONS") else { return Ok(()) };
+
+    let test = std::env::var_os("NEXTEST_TEST_NAME").unwrap_or_default();
+    let line =
+        format!("{test:?} {:?} {}\n", Vec::from_iter(std::env::args_os()), STARTED.fetch_add(1, Ordering::Relaxed));
+    fs::File::options().create(true).append(true).open(path)?.write_all(line.as_bytes())
 }
 
 impl BatonBinaries {
@@ -135,6 +149,7 @@ impl TestBatonCluster {
         directory: &Path,
         binaries: BatonBinaries,
     ) -> Result<Self> {
+        record_installation().context("cannot count the installation")?;
         create_private_directory(directory)?;
         let clock = SystemClock::new();
         let authority =

@@ -123,7 +123,7 @@ async fn kill_instance_at_step(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_halts_until_dead_target_instance_restarts() {
     let directory = tempfile::tempdir().expect("a folder");
-    let mut pom = pom(directory.path(), true).await;
+    let mut pom = pom(directory.path()).await;
     pom.disable_rollback().expect("applied");
     let mut orders = track_orders(&pom);
     let run = start_switchover(&pom, "db2");
@@ -145,7 +145,7 @@ async fn switchover_halts_until_dead_target_instance_restarts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_halts_if_old_primary_crashes_before_replication_resumes() {
     let directory = tempfile::tempdir().expect("a folder");
-    let mut pom = pom(directory.path(), true).await;
+    let mut pom = pom(directory.path()).await;
     pom.disable_rollback().expect("applied");
     let mut orders = track_orders(&pom);
     let run = start_switchover(&pom, "db2");
@@ -196,7 +196,7 @@ async fn switchover_halts_if_old_primary_crashes_before_replication_resumes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_primary_lost_during_switchover_shows_as_paused_until_replication_resumes() {
     let directory = tempfile::tempdir().expect("a folder");
-    let mut pom = pom(directory.path(), true).await;
+    let mut pom = pom(directory.path()).await;
     let mut orders = track_orders(&pom);
     let run = start_switchover(&pom, "db2");
     kill_instance_at_step(&mut pom, &run, &mut orders, "4", "pomdb1", &["step 4", "POMDB1"]).await;
@@ -238,7 +238,7 @@ fn exchange_listener(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_aborted_after_database_failover_rolls_back_fully() {
     let directory = tempfile::tempdir().expect("a folder");
-    let mut pom = pom(directory.path(), true).await;
+    let mut pom = pom(directory.path()).await;
     let mut orders = track_orders(&pom);
     let run = start_switchover(&pom, "db2");
     // Remove the availability group listener. The run then blocks before Baton records the new primary, so the test can

@@ -40,7 +40,7 @@ fn assert_refused(pom: &AvayaPomLab, requests: impl FnOnce(&AvayaPomLab) -> Outp
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resuming_replication_is_refused_while_avaya_pom_is_running() {
     let directory = tempfile::tempdir().expect("a folder");
-    let mut pom = pom(directory.path(), true).await;
+    let mut pom = pom(directory.path()).await;
     let mut orders = track_orders(&pom);
     let run = start_switchover(&pom, "db2");
     let outcome =

@@ -109,35 +109,39 @@ async fn failed_switchback_keeps_every_database_dump() {
     assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn site_power_loss_allows_failover_and_later_switchback() {
-    let directory = driver::temp_dir();
-    // Use a 15 s lease. The failover has to wait until the unreachable site's lease has certainly expired.
-    let setting = DataMoverGroupOptions { lease_duration: "15s", ..DataMoverGroupOptions::manual() };
-    let (mut lab, client) = start_lab_with_client(directory.path(), &setting).await;
-    write_unreplicated_jobs(&lab, &client).await;
-    lab.crash(DataMoverSite::Primary).expect("the power cut");
-    // Wait until Baton sees the primary site's hosts as unreachable, so that the failover skips them.
-    poll_until(EVENT_TIMEOUT, "loss of contact with the primary side", || {
-        let hosts = lab.cluster.json(&["hosts"])?;
-        let is_cut_off = |host: &Value| {
-            !DataMoverSite::Primary.machines().contains(&host["name"].as_str().unwrap_or_default())
-                || host["reached_by"] == serde_json::json!([])
-        };
-        ensure!(hosts.as_array().is_some_and(|hosts| hosts.iter().all(is_cut_off)), "{hosts}");
-        Ok(())
-    })
-    .expect("the primary side is unreachable");
-    drive(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], async |_, _| {}).await;
-    client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
-    let lost = missing(&lab, &client, DataMoverSite::Secondary).await;
-    assert!(lost.len() >= 10, "{lost:?}");
+mod release {
+    use super::*;
 
-    lab.boot(DataMoverSite::Primary).await.expect("the power is back");
-    lab.data_mover.restore_replication().await.expect("restore replication");
-    drive(&mut lab, &["run", NAME, "switchback"], async |_, _| {}).await;
-    client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
-    assert_eq!(missing(&lab, &client, DataMoverSite::Primary).await, lost);
-    let verdict = checker::check_single_active_side(&client.stop().await.expect("a record").acknowledged);
-    assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn site_power_loss_allows_failover_and_later_switchback() {
+        let directory = driver::temp_dir();
+        // Use a 15 s lease. The failover has to wait until the unreachable site's lease has certainly expired.
+        let setting = DataMoverGroupOptions { lease_duration: "15s", ..DataMoverGroupOptions::manual() };
+        let (mut lab, client) = start_lab_with_client(directory.path(), &setting).await;
+        write_unreplicated_jobs(&lab, &client).await;
+        lab.crash(DataMoverSite::Primary).expect("the power cut");
+        // Wait until Baton sees the primary site's hosts as unreachable, so that the failover skips them.
+        poll_until(EVENT_TIMEOUT, "loss of contact with the primary side", || {
+            let hosts = lab.cluster.json(&["hosts"])?;
+            let is_cut_off = |host: &Value| {
+                !DataMoverSite::Primary.machines().contains(&host["name"].as_str().unwrap_or_default())
+                    || host["reached_by"] == serde_json::json!([])
+            };
+            ensure!(hosts.as_array().is_some_and(|hosts| hosts.iter().all(is_cut_off)), "{hosts}");
+            Ok(())
+        })
+        .expect("the primary side is unreachable");
+        drive(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], async |_, _| {}).await;
+        client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
+        let lost = missing(&lab, &client, DataMoverSite::Secondary).await;
+        assert!(lost.len() >= 10, "{lost:?}");
+
+        lab.boot(DataMoverSite::Primary).await.expect("the power is back");
+        lab.data_mover.restore_replication().await.expect("restore replication");
+        drive(&mut lab, &["run", NAME, "switchback"], async |_, _| {}).await;
+        client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
+        assert_eq!(missing(&lab, &client, DataMoverSite::Primary).await, lost);
+        let verdict = checker::check_single_active_side(&client.stop().await.expect("a record").acknowledged);
+        assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());
+    }
 }

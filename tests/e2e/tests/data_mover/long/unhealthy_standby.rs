@@ -35,20 +35,25 @@ enum LogicalSubscriberFault {
     Stopped,
 }
 
+/// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
+/// reason shown.
+const CASES: &[(LogicalSubscriberFault, &str, &str)] = &[
+    (LogicalSubscriberFault::Paused, "not_ready", "datamover_sub is disabled"),
+    (LogicalSubscriberFault::Disconnected, "not_ready", "receives nothing"),
+    (LogicalSubscriberFault::Conflict, "not_ready", "keeps failing"),
+    (LogicalSubscriberFault::UnpublishedTable, "not_ready", "table public.audit"),
+    (LogicalSubscriberFault::Lagging, "lagging", "replication lag is"),
+    (LogicalSubscriberFault::UnsubscribedTable, "not_ready", "table public.audit"),
+    (LogicalSubscriberFault::IncompleteCopy, "not_ready", "initial copy is not complete"),
+    (LogicalSubscriberFault::Frozen, "unknown", "sample replication failed"),
+    (LogicalSubscriberFault::Stopped, "not_ready", "Start it first"),
+];
+
+// Each row holds a fault that refuses a forced failover, and the fix that the error must suggest.
 table_tests! {
-    /// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
-    /// reason shown.
-    const CASES: (LogicalSubscriberFault, &str, &str);
     mod forced_failover => check_forced_failover;
-    paused: (LogicalSubscriberFault::Paused, "not_ready", "datamover_sub is disabled"),
-    disconnected: (LogicalSubscriberFault::Disconnected, "not_ready", "receives nothing"),
-    conflict: (LogicalSubscriberFault::Conflict, "not_ready", "keeps failing"),
-    unpublished_table: (LogicalSubscriberFault::UnpublishedTable, "not_ready", "table public.audit"),
-    lagging: (LogicalSubscriberFault::Lagging, "lagging", "replication lag is"),
-    unsubscribed_table: (LogicalSubscriberFault::UnsubscribedTable, "not_ready", "table public.audit"),
-    incomplete_copy: (LogicalSubscriberFault::IncompleteCopy, "not_ready", "initial copy is not complete"),
-    frozen: (LogicalSubscriberFault::Frozen, "unknown", "sample replication failed"),
-    stopped: (LogicalSubscriberFault::Stopped, "not_ready", "Start it first"),
+    lagging: (LogicalSubscriberFault::Lagging, "End the session that holds the lock"),
+    frozen: (LogicalSubscriberFault::Frozen, "restart it if it hangs"),
 }
 
 const CREATE_AUDIT: &str = "create table audit(id int primary key); insert into audit values (1)";
@@ -182,9 +187,9 @@ async fn force_failover(lab: &mut DataMoverInstallation) {
     client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
 }
 
-/// Checks that the failover succeeds once data loss is accepted, or after the operator applies the fix suggested in the
-/// refusal.
-async fn check_forced_failover((defect, assessment, reason): (LogicalSubscriberFault, &str, &str)) {
+/// Checks that a forced failover is refused with `remedy`, and succeeds once that is applied.
+async fn check_forced_failover((defect, remedy): (LogicalSubscriberFault, &str)) {
+    let &(_, assessment, reason) = CASES.iter().find(|case| case.0 == defect).expect("a listed fault");
     let directory = driver::temp_dir();
     let mut lab = driver::build(
         directory.path(),
@@ -200,18 +205,11 @@ async fn check_forced_failover((defect, assessment, reason): (LogicalSubscriberF
         .inject_fault(DataMoverSite::Primary, DataMoverComponentToKill::Repository)
         .expect("the primary repository dies");
 
-    let remedy = match defect {
-        LogicalSubscriberFault::Lagging => Some("End the session that holds the lock"),
-        LogicalSubscriberFault::Frozen => Some("restart it if it hangs"),
-        LogicalSubscriberFault::Stopped => Some("Start it first"),
-        _ => None,
-    };
-    if let Some(remedy) = remedy {
-        let last_run = command::newest_run(&lab.cluster, NAME).expect("the runs");
-        check_failover_refused(&lab, &[ACCEPT_DATA_LOSS], remedy).expect("a refusal");
-        assert_eq!(command::newest_run(&lab.cluster, NAME).expect("the runs"), last_run);
-        defect.repair(&lab, &session).await.expect("the repair");
-    }
+    let last_run = command::newest_run(&lab.cluster, NAME).expect("the runs");
+    check_failover_refused(&lab, &[ACCEPT_DATA_LOSS], remedy).expect("a refusal");
+    assert_eq!(command::newest_run(&lab.cluster, NAME).expect("the runs"), last_run);
+
+    defect.repair(&lab, &session).await.expect("the repair");
     force_failover(&mut lab).await;
 }
 

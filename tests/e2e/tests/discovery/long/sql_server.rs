@@ -26,40 +26,6 @@ fn with_addresses<'a>(fleet: &SimulatedMachineFleet, hosts: &[&'a str]) -> Vec<(
 }
 
 #[test]
-fn pom_site_adds_only_its_application() {
-    run_isolated(async {
-        let (directory, (helper, binaries)) = (tempfile::tempdir().expect("a directory"), programs());
-        let built =
-            AvayaPomLab::build(directory.path(), helper, binaries, &AvayaPomLabOptions::default(), |_| {}).await;
-        let mut lab = built.expect("a lab");
-        let names = ["pomdb2", "pomdb1", "pomdb3"];
-        prepare_site(&mut lab.cluster, lab.fleet.registry(), pom::GROUP, &names);
-        let hosts = with_addresses(&lab.fleet, &names);
-
-        let unverified = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts, &[]);
-        assert!(unverified.values["vars"]["ag"].is_null() && unverified.messages.contains("--connection tls=trust"));
-        let partial = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts[..2], &TRUST);
-        assert!(partial.messages.contains("the replica POMDB3 of POM is on none"));
-
-        let written = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts, &TRUST);
-        assert!(written.values["primary"] == "pomdb1" && !written.messages.contains("warning"));
-        let vars = &written.values["vars"];
-        assert_eq!(json!([vars["databases"], vars["listener"]["host"]]), json!([["pom"], "pom-listener"]));
-        let (pom1, pom2) = (lab.fleet.machine("pom1").address, lab.fleet.machine("pom2").address);
-        // The lab has no DNS, so the listener needs its address.
-        let additions = format!(
-            "members: {{ pomdb1: {{ site: east }}, pomdb2: {{ site: east }}, pomdb3: {{ site: west }} }}
-windows: {{ maintenance: {{ from: '22:00', to: '04:00', time_zone: UTC }} }}
-roles: {{ pom-primary: [pom1], pom-aux: [pom2] }}
-hosts: {{ pom1: {{ address: {pom1} }}, pom2: {{ address: {pom2} }} }}
-vars: {{ primary_services: [pom-activemq], aux_services: [pom-rule-server], listener: {{ host: {} }} }}",
-            lab.fleet.network().address(7)
-        );
-        written.complete_and_apply(&lab.cluster, &additions, "pomdb2");
-    });
-}
-
-#[test]
 fn genesys_site_adds_only_its_application() {
     run_isolated(async {
         let (directory, (helper, binaries)) = (tempfile::tempdir().expect("a directory"), programs());
@@ -112,29 +78,70 @@ fn plain_availability_group_needs_no_additions_and_is_audited() {
     });
 }
 
-#[test]
-fn persistent_chat_site_adds_only_its_application() {
-    run_isolated(async {
-        let (directory, (helper, binaries)) = (tempfile::tempdir().expect("a directory"), programs());
-        let mut lab = PersistentChatLab::build(directory.path(), helper, binaries, true, |_| {}).await.expect("a lab");
-        let [atlanta, dallas] = PersistentChatSite::BOTH.map(PersistentChatSite::database);
-        let names = [dallas.as_str(), atlanta.as_str()];
-        prepare_site(&mut lab.cluster, lab.fleet.registry(), persistent_chat::GROUP, &names);
-        let options = [&TRUST[..], &["--connection", "user=sa"]].concat();
-        let written =
-            WrittenGroup::init(&lab.cluster, "persistent-chat", &with_addresses(&lab.fleet, &names), &options);
-        let values = &written.values;
-        assert_eq!(
-            json!([values["primary"], values["vars"]["share"], values["hosts"][&dallas]["vars"]["received"]]),
-            json!([atlanta, lab.share(), lab.copy_destination(PersistentChatSite::Dallas)])
-        );
-        let mut additions: Value =
-            json!({ "vars": { "pool": persistent_chat::POOL, "shell": lab.topology().shell() } });
-        for site in PersistentChatSite::BOTH {
-            let hosts = json!({ "chat": [site.tools()], "tools": site.tools() });
-            additions["members"][site.database()] = json!({ "site": site.name(), "hosts": hosts });
-            additions["hosts"][site.tools()] = json!({ "address": lab.fleet.machine(&site.tools()).address });
-        }
-        written.complete_and_apply(&lab.cluster, &additions.to_string(), &dallas);
-    });
+mod release {
+    use super::*;
+
+    #[test]
+    fn pom_site_adds_only_its_application() {
+        run_isolated(async {
+            let (directory, (helper, binaries)) = (tempfile::tempdir().expect("a directory"), programs());
+            let built =
+                AvayaPomLab::build(directory.path(), helper, binaries, &AvayaPomLabOptions::default(), |_| {}).await;
+            let mut lab = built.expect("a lab");
+            let names = ["pomdb2", "pomdb1", "pomdb3"];
+            prepare_site(&mut lab.cluster, lab.fleet.registry(), pom::GROUP, &names);
+            let hosts = with_addresses(&lab.fleet, &names);
+
+            let unverified = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts, &[]);
+            assert!(
+                unverified.values["vars"]["ag"].is_null() && unverified.messages.contains("--connection tls=trust")
+            );
+            let partial = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts[..2], &TRUST);
+            assert!(partial.messages.contains("the replica POMDB3 of POM is on none"));
+
+            let written = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts, &TRUST);
+            assert!(written.values["primary"] == "pomdb1" && !written.messages.contains("warning"));
+            let vars = &written.values["vars"];
+            assert_eq!(json!([vars["databases"], vars["listener"]["host"]]), json!([["pom"], "pom-listener"]));
+            let (pom1, pom2) = (lab.fleet.machine("pom1").address, lab.fleet.machine("pom2").address);
+            // The lab has no DNS, so the listener needs its address.
+            let additions = format!(
+                "members: {{ pomdb1: {{ site: east }}, pomdb2: {{ site: east }}, pomdb3: {{ site: west }} }}
+windows: {{ maintenance: {{ from: '22:00', to: '04:00', time_zone: UTC }} }}
+roles: {{ pom-primary: [pom1], pom-aux: [pom2] }}
+hosts: {{ pom1: {{ address: {pom1} }}, pom2: {{ address: {pom2} }} }}
+vars: {{ primary_services: [pom-activemq], aux_services: [pom-rule-server], listener: {{ host: {} }} }}",
+                lab.fleet.network().address(7)
+            );
+            written.complete_and_apply(&lab.cluster, &additions, "pomdb2");
+        });
+    }
+
+    #[test]
+    fn persistent_chat_site_adds_only_its_application() {
+        run_isolated(async {
+            let (directory, (helper, binaries)) = (tempfile::tempdir().expect("a directory"), programs());
+            let mut lab =
+                PersistentChatLab::build(directory.path(), helper, binaries, true, |_| {}).await.expect("a lab");
+            let [atlanta, dallas] = PersistentChatSite::BOTH.map(PersistentChatSite::database);
+            let names = [dallas.as_str(), atlanta.as_str()];
+            prepare_site(&mut lab.cluster, lab.fleet.registry(), persistent_chat::GROUP, &names);
+            let options = [&TRUST[..], &["--connection", "user=sa"]].concat();
+            let written =
+                WrittenGroup::init(&lab.cluster, "persistent-chat", &with_addresses(&lab.fleet, &names), &options);
+            let values = &written.values;
+            assert_eq!(
+                json!([values["primary"], values["vars"]["share"], values["hosts"][&dallas]["vars"]["received"]]),
+                json!([atlanta, lab.share(), lab.copy_destination(PersistentChatSite::Dallas)])
+            );
+            let mut additions: Value =
+                json!({ "vars": { "pool": persistent_chat::POOL, "shell": lab.topology().shell() } });
+            for site in PersistentChatSite::BOTH {
+                let hosts = json!({ "chat": [site.tools()], "tools": site.tools() });
+                additions["members"][site.database()] = json!({ "site": site.name(), "hosts": hosts });
+                additions["hosts"][site.tools()] = json!({ "address": lab.fleet.machine(&site.tools()).address });
+            }
+            written.complete_and_apply(&lab.cluster, &additions.to_string(), &dallas);
+        });
+    }
 }

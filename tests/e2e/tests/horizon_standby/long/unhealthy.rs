@@ -34,26 +34,31 @@ enum SlonySubscriberFault {
 
 const NEW_TABLE: &str = "create table upgrade (id int primary key)";
 
-table_tests! {
-    /// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
-    /// expected status.
-    const CASES: (SlonySubscriberFault, &str, &str);
-    mod forced_failover => check_forced_failover;
-    standby_slon_stopped: (SlonySubscriberFault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),
-    origin_slon_stopped:
-        (SlonySubscriberFault::SlonStopped(PRIMARY), "not_ready", "while the primary was up: the origin's slon is not connected"),
-    slon_frozen: (SlonySubscriberFault::SlonFrozen, "lagging", ""),
-    table_locked: (SlonySubscriberFault::TableLocked, "lagging", ""),
-    conflicting_row: (SlonySubscriberFault::ConflictingRow, "lagging", ""),
-    new_table_on_primary:
-        (SlonySubscriberFault::Sql(&[PRIMARY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
-    new_table_on_standby:
-        (SlonySubscriberFault::Sql(&[STANDBY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
-    new_sequence:
-        (SlonySubscriberFault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"), "not_ready", "sequence fdb.public.s"),
-    keyless_table:
-        (SlonySubscriberFault::Sql(&[PRIMARY], "create table keyless as select 1", "drop table keyless"), "not_ready", "public.keyless"),
-    log_trigger_disabled: (
+/// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
+/// expected status.
+const CASES: &[(SlonySubscriberFault, &str, &str)] = &[
+    (SlonySubscriberFault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),
+    (
+        SlonySubscriberFault::SlonStopped(PRIMARY),
+        "not_ready",
+        "while the primary was up: the origin's slon is not connected",
+    ),
+    (SlonySubscriberFault::SlonFrozen, "lagging", ""),
+    (SlonySubscriberFault::TableLocked, "lagging", ""),
+    (SlonySubscriberFault::ConflictingRow, "lagging", ""),
+    (SlonySubscriberFault::Sql(&[PRIMARY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
+    (SlonySubscriberFault::Sql(&[STANDBY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
+    (
+        SlonySubscriberFault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"),
+        "not_ready",
+        "sequence fdb.public.s",
+    ),
+    (
+        SlonySubscriberFault::Sql(&[PRIMARY], "create table keyless as select 1", "drop table keyless"),
+        "not_ready",
+        "public.keyless",
+    ),
+    (
         SlonySubscriberFault::Sql(
             &[PRIMARY],
             "alter table session disable trigger _slony_logtrigger",
@@ -62,12 +67,12 @@ table_tests! {
         "not_ready",
         "table fdb.public.session",
     ),
-    new_column: (
+    (
         SlonySubscriberFault::Sql(&[PRIMARY], "alter table session add note text", "alter table session drop note"),
         "not_ready",
         "a schema change in fdb",
     ),
-    changed_key: (
+    (
         SlonySubscriberFault::Sql(
             &[STANDBY, PRIMARY],
             "alter table session drop constraint session_pkey, add primary key (id, person)",
@@ -76,12 +81,16 @@ table_tests! {
         "not_ready",
         "table fdb.public.session (its key has changed",
     ),
-    missing_table: (
-        SlonySubscriberFault::Sql(&[STANDBY], "alter table session rename to gone", "alter table gone rename to session"),
+    (
+        SlonySubscriberFault::Sql(
+            &[STANDBY],
+            "alter table session rename to gone",
+            "alter table gone rename to session",
+        ),
         "not_ready",
         "fdb is missing public.session",
     ),
-    writable_standby: (
+    (
         SlonySubscriberFault::Sql(
             &[STANDBY],
             "alter table session disable trigger _slony_denyaccess",
@@ -90,7 +99,7 @@ table_tests! {
         "not_ready",
         "may have diverged",
     ),
-    inactive_subscription: (
+    (
         SlonySubscriberFault::Sql(
             &[STANDBY],
             "update _slony.sl_subscribe set sub_active = false",
@@ -99,8 +108,33 @@ table_tests! {
         "not_ready",
         "subscription of fdb is not active",
     ),
+    (SlonySubscriberFault::ServerStopped, "unknown", ""),
+    (SlonySubscriberFault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
+];
+
+// A failover uses up its installation, so these are only the faults that change its course.
+table_tests! {
+    mod forced_failover => check_forced_failover;
+    standby_slon_stopped: (SlonySubscriberFault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),
+    slon_frozen: (SlonySubscriberFault::SlonFrozen, "lagging", ""),
+    table_locked: (SlonySubscriberFault::TableLocked, "lagging", ""),
+    new_sequence: (
+        SlonySubscriberFault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"),
+        "not_ready",
+        "sequence fdb.public.s",
+    ),
+    missing_table: (
+        SlonySubscriberFault::Sql(
+            &[STANDBY],
+            "alter table session rename to gone",
+            "alter table gone rename to session",
+        ),
+        "not_ready",
+        "fdb is missing public.session",
+    ),
     server_stopped: (SlonySubscriberFault::ServerStopped, "unknown", ""),
-    schema_dropped: (SlonySubscriberFault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
+    schema_dropped:
+        (SlonySubscriberFault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
 }
 
 fn processes(

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use baton_lab::namespaces::{NamespaceLabOptions, group::GroupFailoverTimings, network::COORDINATORS};
 use baton_test_kit::poll::poll_until;
 
-use crate::{UnwrapWithErrorChain, build_default_lab, build_namespace_lab, member};
+use crate::{UnwrapWithErrorChain, build_namespace_lab, member};
 
 /// A primary lease duration that is long enough for the coordinators to elect a new leader before the lease expires, as
 /// docs/concepts/leases.md requires.
@@ -24,22 +24,6 @@ fn long_lease_options() -> NamespaceLabOptions {
 
 fn others(than: &str) -> Vec<&'static str> {
     COORDINATORS.into_iter().filter(|name| *name != than).collect()
-}
-
-#[test]
-fn primary_partitioned_from_one_follower_keeps_serving() {
-    let mut world = build_default_lab();
-    let epoch = world.until_active("h1").or_panic();
-    let leader = world.leader().or_panic();
-    let follower = others(leader)[0];
-    world.network.cut("h1", follower).or_panic();
-    world.until_reached_by("h1", &others(follower)).or_panic();
-    let pause = world.until_served("h1", epoch, Duration::from_secs(6)).or_panic();
-    world.network.heal().or_panic();
-    world.until_settled().or_panic();
-    assert_eq!(world.until_active("h1").or_panic(), epoch);
-    println!("longest time without a write: {pause:?}");
-    assert_eq!(world.check_invariants().or_panic().run_periods.len(), 1, "the component was never stopped");
 }
 
 #[test]

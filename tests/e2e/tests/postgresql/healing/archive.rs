@@ -327,20 +327,24 @@ mod long {
         });
     }
 
-    #[test]
-    fn archive_is_complete_although_old_primary_never_returns() {
-        let archive = Archive::new(Tool::Copy).expect("an archive");
-        with_group(&archive.options(), |group| {
-            archive.take_backup(group)?;
-            set_fault(&group.servers[0].home, Some(FAULTS[0]))?;
-            (0..3).try_for_each(|_| switch_wal(group, 0))?;
-            archive.power_off(group, 0)?;
-            let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
-            poll_until(RECOVERY_TIMEOUT, "the end of the failover", || {
-                ensure!(group.status()?["open_run"].is_null());
-                Ok(())
-            })?;
-            archive.check_restore(group, primary)
-        });
+    mod release {
+        use super::*;
+
+        #[test]
+        fn archive_is_complete_although_old_primary_never_returns() {
+            let archive = Archive::new(Tool::Copy).expect("an archive");
+            with_group(&archive.options(), |group| {
+                archive.take_backup(group)?;
+                set_fault(&group.servers[0].home, Some(FAULTS[0]))?;
+                (0..3).try_for_each(|_| switch_wal(group, 0))?;
+                archive.power_off(group, 0)?;
+                let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+                poll_until(RECOVERY_TIMEOUT, "the end of the failover", || {
+                    ensure!(group.status()?["open_run"].is_null());
+                    Ok(())
+                })?;
+                archive.check_restore(group, primary)
+            });
+        }
     }
 }

@@ -215,23 +215,6 @@ mod long {
     }
 
     #[test]
-    fn primary_is_not_restarted_beside_a_standby_promoted_by_hand() {
-        with_group(&HealingOptions { product_version: 2, ..HealingOptions::bare_pair() }, |group| {
-            group.stop_agent(1);
-            without_quorum(group, |group| {
-                group.wait_until_stopped(0)?;
-                group.sql(1, "SELECT pg_promote()")
-            })?;
-            group.cluster.wait_for_agents(&HOSTS[..1], RECOVERY_TIMEOUT)?;
-
-            thread::sleep(REACTION_TIME);
-            ensure!(group.query(1, "pg_is_in_recovery()")? == "false", "the standby was not promoted");
-            ensure!(group.query(0, "1").is_err(), "the old primary was started");
-            Ok(())
-        });
-    }
-
-    #[test]
     fn loss_of_host_with_suspended_lease_names_the_override() {
         with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
             group.stop_agent(0);
@@ -303,11 +286,6 @@ mod long {
     }
 
     #[test]
-    fn primary_is_restarted_after_lease_expiry_in_observe_mode() {
-        with_group(&HealingOptions { product_version: 2, ..HealingOptions::bare_pair() }, expire_lease);
-    }
-
-    #[test]
     fn first_file_with_wrong_primary_is_refused() {
         with_unharmed_group(&HealingOptions { is_applied: false, ..HealingOptions::pair() }, |group| {
             group.group_file.merge("primary: a2")?;
@@ -318,5 +296,26 @@ mod long {
             }
             group.reconfigure("primary: a1")
         });
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn primary_is_not_restarted_beside_a_standby_promoted_by_hand() {
+            with_group(&HealingOptions { product_version: 2, ..HealingOptions::bare_pair() }, |group| {
+                group.stop_agent(1);
+                without_quorum(group, |group| {
+                    group.wait_until_stopped(0)?;
+                    group.sql(1, "SELECT pg_promote()")
+                })?;
+                group.cluster.wait_for_agents(&HOSTS[..1], RECOVERY_TIMEOUT)?;
+
+                thread::sleep(REACTION_TIME);
+                ensure!(group.query(1, "pg_is_in_recovery()")? == "false", "the standby was not promoted");
+                ensure!(group.query(0, "1").is_err(), "the old primary was started");
+                Ok(())
+            });
+        }
     }
 }

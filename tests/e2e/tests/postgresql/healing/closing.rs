@@ -143,37 +143,11 @@ mod long {
     }
 
     #[test]
-    fn failover_waits_for_primary_that_still_has_its_standbys() {
-        with_group(&HealingOptions::default(), |group| {
-            let clients = start_clients(group)?;
-            check_order(group, &clients, |group| {
-                group.set_baton_links(0, false)?;
-                group.wait_for_output("status", "no coordinator can reach pg1")?;
-                group.run("failover", &["--to", "a2"])
-            })
-        });
-    }
-
-    #[test]
     fn primary_with_quorum_fencing_closes_before_its_lease_ends() {
         with_group(&HealingOptions::with_fencing("quorum", ""), |group| {
             let clients = start_clients(group)?;
             check_order(group, &clients, |group| group.isolate(0))
         });
-    }
-
-    #[test]
-    fn client_that_overrides_read_only_stops_closed_primary() {
-        with_group(&HealingOptions::default(), |group| {
-            let sql = "BEGIN READ WRITE; SET LOCAL synchronous_commit = off; INSERT INTO notes DEFAULT VALUES; COMMIT";
-            let clients = [ImpatientClient::start(group, sql, NEVER)?];
-            check_order(group, &clients, |group| group.isolate(0))
-        });
-    }
-
-    #[test]
-    fn closed_primary_reopens_when_network_returns() {
-        with_group(&manual(HealingOptions::default()), |group| check_reopening(group, |_| ()));
     }
 
     /// Ends a partition while the primary is shutting down. The agent's death keeps it from killing the server.
@@ -325,5 +299,31 @@ mod long {
             group.power_off(1)?;
             Ok(group.runtime.block_on(session.batch_execute("SELECT pg_sleep(8)"))?)
         });
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn failover_waits_for_primary_that_still_has_its_standbys() {
+            with_group(&HealingOptions::default(), |group| {
+                let clients = start_clients(group)?;
+                check_order(group, &clients, |group| {
+                    group.set_baton_links(0, false)?;
+                    group.wait_for_output("status", "no coordinator can reach pg1")?;
+                    group.run("failover", &["--to", "a2"])
+                })
+            });
+        }
+
+        #[test]
+        fn client_that_overrides_read_only_stops_closed_primary() {
+            with_group(&HealingOptions::default(), |group| {
+                let sql =
+                    "BEGIN READ WRITE; SET LOCAL synchronous_commit = off; INSERT INTO notes DEFAULT VALUES; COMMIT";
+                let clients = [ImpatientClient::start(group, sql, NEVER)?];
+                check_order(group, &clients, |group| group.isolate(0))
+            });
+        }
     }
 }

@@ -47,21 +47,12 @@ mod long {
         })
     }
 
-    #[test]
-    fn forecast_command_replaces_primary_that_cannot_start() {
-        replace_broken_primary(|group| group.sql(0, "ALTER SYSTEM SET shared_preload_libraries = 'missing'"));
-    }
-
     /// The lab's hosts see each other's processes, as if another server ran on the primary's host.
     #[test]
     fn forecast_command_replaces_damaged_primary_beside_other_server() {
-        replace_broken_primary(|group| Ok(fs::write(group.servers[0].data().join("PG_VERSION"), "garbage")?));
-    }
-
-    fn replace_broken_primary(break_primary: fn(&mut HealingGroup) -> Result<()>) {
         with_group(&HealingOptions::pair(), |group| {
             group.run("synchronous", &["-i", "on=false"])?;
-            break_primary(group)?;
+            fs::write(group.servers[0].data().join("PG_VERSION"), "garbage")?;
             group.servers[0].kill()?;
             group.clients.accept_loss_of(0)?;
 
@@ -239,8 +230,12 @@ mod long {
         });
     }
 
-    #[test]
-    fn group_survives_power_loss_during_batch_job() {
-        survives_power_loss_during_batch_job(HealingOptions::default().version);
+    mod release {
+        use super::*;
+
+        #[test]
+        fn group_survives_power_loss_during_batch_job() {
+            survives_power_loss_during_batch_job(HealingOptions::default().version);
+        }
     }
 }

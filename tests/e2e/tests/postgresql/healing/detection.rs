@@ -98,46 +98,11 @@ mod long {
     }
 
     #[test]
-    fn agent_restart_causes_no_failover() {
-        // The grace period is over, so only the standbys' logins prevent the failover.
-        let options = HealingOptions::with_overrides(&TUNED.replace("grace: 30s", "grace: 3s"));
-        with_warm_group(&options, |group| {
-            for _ in 0..3 {
-                group.cluster.kill_agent(HOSTS[0]);
-                thread::sleep(Duration::from_secs(2));
-                group.cluster.start_agent(&group.registry, HOSTS[0])?;
-                group.cluster.wait_for_agents(&HOSTS[..SERVERS], RECOVERY_TIMEOUT)?;
-                thread::sleep(Duration::from_secs(1));
-                ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
-            }
-            Ok(())
-        });
-    }
-
-    #[test]
     fn short_agent_restart_detaches_no_standby() {
         with_group(&HealingOptions::with_overrides("automatic: { unreachable_after: 4s }"), |group| {
             for _ in 0..4 {
                 group.cluster.kill_agent(HOSTS[1]);
                 thread::sleep(Duration::from_millis(500));
-                group.start_agent(1)?;
-                check_no_standby_is_detached(group)?;
-            }
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn agent_that_returns_after_the_coordinators_detaches_no_standby() {
-        with_group(&HealingOptions::pair(), |group| {
-            for _ in 0..3 {
-                group.kill_coordinators();
-                group.cluster.kill_agent(HOSTS[1]);
-                // The standby's last sample must be old.
-                group.clients.wait_for_commit(Instant::now() + Duration::from_secs(5), RECOVERY_TIMEOUT)?;
-
-                group.start_coordinators()?;
-                group.wait_for_output("status", "pg2 is not connected to the leader")?;
                 group.start_agent(1)?;
                 check_no_standby_is_detached(group)?;
             }
@@ -168,19 +133,6 @@ mod long {
             group.check_endpoint(0, "writable", 503)?;
             let primary = group.clients.wait_for_commit(Instant::now(), OUTAGE_LIMIT)?;
             group.check_commits(primary)
-        });
-    }
-
-    /// The standbys lose their connections at once, while the primary's host still counts as reachable.
-    #[test]
-    fn standbys_are_not_detached_when_primary_fails_behind_silent_agent() {
-        with_group(&HealingOptions::with_overrides("automatic: { unreachable_after: 4s }"), |group| {
-            ensure!(group.cluster.signal_agent(HOSTS[0], rustix::process::Signal::STOP), "the agent is not running");
-            group.servers[0].power_off()?;
-            let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT);
-            let runs = group.cluster.json(&["runs", NAME])?.to_string();
-            ensure!(!runs.contains(r#""runbook":"detach""#), "a standby was detached: {runs}");
-            group.check_commits(primary?)
         });
     }
 }

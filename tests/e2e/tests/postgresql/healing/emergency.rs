@@ -37,31 +37,6 @@ mod long {
     }
 
     #[test]
-    fn standby_without_agent_is_taken_over_and_adopted() {
-        with_group(&HealingOptions::pair(), |group| {
-            group.kill_coordinators();
-            group.power_off(0)?;
-            group.stop_agent(1);
-            on_agent(group, 1, &TAKE_CONTROL)?;
-            group.check_commits(1)?;
-
-            group.cluster.start_agent(&group.registry, HOSTS[1])?;
-            group.start_coordinators()?;
-            expect_refusal(on_agent(group, 1, &["hand-back", NAME]), "would stop the service")?;
-            adopt_as_advised(group)?;
-            on_agent(group, 1, &["hand-back", NAME])?;
-            group.check_commits(1)?;
-
-            group.end_faults()?;
-            poll_until(RECOVERY_TIMEOUT, "the rejoin", || {
-                group.run("rejoin", &["-i", "member=a1", "--accept-data-loss=orders"])
-            })?;
-            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
-            Ok(())
-        });
-    }
-
-    #[test]
     fn stopped_emergency_host_is_rewound_only_with_consent() {
         with_group(&HealingOptions::pair(), |group| {
             group.kill_coordinators();
@@ -223,34 +198,63 @@ mod long {
         });
     }
 
-    #[test]
-    fn writes_under_emergency_control_survive_hand_back_and_failover() {
-        with_group(&HealingOptions::version_2(""), |group| {
-            group.isolate(0)?;
-            group.kill_coordinators();
-            group.wait_until_stopped(0)?;
-            expect_refusal(on_agent(group, 0, &TAKE_CONTROL[..4]), "nothing was changed")?;
-            on_agent(group, 0, &TAKE_CONTROL)?;
-            group.check_commits(0)?;
-            group.check_endpoint(0, "writable", 200)?;
+    mod release {
+        use super::*;
 
-            group.expect_no_harm(|group| {
-                group.stop_agent(0);
-                group.cluster.start_agent(&group.registry, HOSTS[0])?;
-                group.end_faults()?;
+        #[test]
+        fn standby_without_agent_is_taken_over_and_adopted() {
+            with_group(&HealingOptions::pair(), |group| {
+                group.kill_coordinators();
+                group.power_off(0)?;
+                group.stop_agent(1);
+                on_agent(group, 1, &TAKE_CONTROL)?;
+                group.check_commits(1)?;
+
+                group.cluster.start_agent(&group.registry, HOSTS[1])?;
                 group.start_coordinators()?;
-                group.wait_for_output("status", "orders/emergency/pg1")?;
-                expect_refusal(group.run("failover", &["--to", "a2"]), "BTN-0857")?;
-                on_agent(group, 0, &["hand-back", NAME])?;
-                group.wait_until_healthy().map(drop)
-            })?;
-            let audit = String::from_utf8(group.cluster.baton(&["audit", "export"])?.stdout)?;
-            ensure!(audit.contains("no quorum"), "{audit}");
+                expect_refusal(on_agent(group, 1, &["hand-back", NAME]), "would stop the service")?;
+                adopt_as_advised(group)?;
+                on_agent(group, 1, &["hand-back", NAME])?;
+                group.check_commits(1)?;
 
-            group.power_off(0)?;
-            group.wait_for_writer()?;
-            group.end_faults()?;
-            group.wait_until_healthy().map(drop)
-        });
+                group.end_faults()?;
+                poll_until(RECOVERY_TIMEOUT, "the rejoin", || {
+                    group.run("rejoin", &["-i", "member=a1", "--accept-data-loss=orders"])
+                })?;
+                ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
+                Ok(())
+            });
+        }
+
+        #[test]
+        fn writes_under_emergency_control_survive_hand_back_and_failover() {
+            with_group(&HealingOptions::version_2(""), |group| {
+                group.isolate(0)?;
+                group.kill_coordinators();
+                group.wait_until_stopped(0)?;
+                expect_refusal(on_agent(group, 0, &TAKE_CONTROL[..4]), "nothing was changed")?;
+                on_agent(group, 0, &TAKE_CONTROL)?;
+                group.check_commits(0)?;
+                group.check_endpoint(0, "writable", 200)?;
+
+                group.expect_no_harm(|group| {
+                    group.stop_agent(0);
+                    group.cluster.start_agent(&group.registry, HOSTS[0])?;
+                    group.end_faults()?;
+                    group.start_coordinators()?;
+                    group.wait_for_output("status", "orders/emergency/pg1")?;
+                    expect_refusal(group.run("failover", &["--to", "a2"]), "BTN-0857")?;
+                    on_agent(group, 0, &["hand-back", NAME])?;
+                    group.wait_until_healthy().map(drop)
+                })?;
+                let audit = String::from_utf8(group.cluster.baton(&["audit", "export"])?.stdout)?;
+                ensure!(audit.contains("no quorum"), "{audit}");
+
+                group.power_off(0)?;
+                group.wait_for_writer()?;
+                group.end_faults()?;
+                group.wait_until_healthy().map(drop)
+            });
+        }
     }
 }

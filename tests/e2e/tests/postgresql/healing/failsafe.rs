@@ -82,12 +82,6 @@ mod long {
         });
     }
 
-    /// The last renewal is older than the lease here, and the target confirms the old primary until the run stops it.
-    #[test]
-    fn force_waits_a_full_lease_after_target_stops_replication() {
-        with_group(&HealingOptions::version_2(FAILSAFE), |group| force_past_partitioned_primary(group, false));
-    }
-
     #[test]
     fn primary_stops_when_a_standby_is_lost_during_coordinator_outage() {
         with_group(&HealingOptions::version_2(FAILSAFE), |group| {
@@ -98,5 +92,15 @@ mod long {
             group.cut(0, 2)?;
             wait_until_primary_stops(group)
         });
+    }
+
+    mod release {
+        use super::*;
+
+        /// The last renewal is older than the lease here, and the target confirms the old primary until the run stops it.
+        #[test]
+        fn force_waits_a_full_lease_after_target_stops_replication() {
+            with_group(&HealingOptions::version_2(FAILSAFE), |group| force_past_partitioned_primary(group, false));
+        }
     }
 }

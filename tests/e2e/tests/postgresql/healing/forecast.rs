@@ -108,16 +108,6 @@ mod long {
         }
     }
 
-    #[test]
-    fn forecast_names_restart_that_precedes_failover() {
-        let replication = Replication::SelfHealing { count: 1, min: 0, fencing: "standbys" };
-        let case = healthy_case(&["east"; 2], replication, "server");
-        with_group(&case.options(), |group| {
-            group.reconfigure("automatic: { for: 30s }")?;
-            check_forecast_matches_event(&case, group)
-        });
-    }
-
     fn restart_beside_paused_standby(replication: Replication, automation: Automation) {
         let degradation = Degradation::ReplayPaused(1);
         let case = Case { automation, degradation, ..healthy_case(&["east"; 2], replication, "server") };

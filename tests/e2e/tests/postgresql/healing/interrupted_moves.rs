@@ -271,7 +271,6 @@ mod long {
         pair_survives_loss_before_transfer: PAIR, Position::Transfer;
         pair_survives_loss_after_transfer: PAIR, Position::AfterTransfer;
         site_move_survives_loss_before_transfer: SITE_MOVE, Position::Transfer;
-        site_move_survives_loss_after_transfer: SITE_MOVE, Position::AfterTransfer;
         manual_site_move_needs_one_command_before_transfer: MANUAL_SITE_MOVE, Position::Transfer;
         manual_site_move_needs_one_command_after_transfer: MANUAL_SITE_MOVE, Position::AfterTransfer;
         classic_switchover_needs_one_command_before_transfer: CLASSIC, Position::Transfer;
@@ -305,30 +304,11 @@ mod long {
         Scenario { mode: Mode::Classic, servers: 2, is_site_move: false }.interrupt_at(Position::Step(6), TARGET);
     }
 
-    #[test]
-    fn planned_stop_causes_no_failover_but_later_loss_of_host_does() {
-        with_group(
-            &HealingOptions::with_overrides("hooks: { fence: [{ only: planned, confirm: Continue }] }"),
-            |group| {
-                group.run("switchover", &["--to", "a2", "--detach"])?;
-                poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
-                    ensure!(group.status()?["open_run"]["waiting"] == true);
-                    Ok(())
-                })?;
-                ensure!(group.servers[OLD].postmaster().is_none(), "the primary is running");
-                // Leave time for a failover that must not start: the grace period is ten seconds.
-                std::thread::sleep(Duration::from_secs(15));
-                ensure!(group.status()?["open_run"]["runbook"] == "switchover");
-                group.power_off(OLD)?;
-                ensure!(wait_for_lasting_commit(group, OLD)? == TARGET);
-                group.boot(OLD)?;
-                group.wait_until_healthy().map(drop)
-            },
-        );
-    }
+    mod release {
+        use super::*;
 
-    #[test]
-    fn self_healing_group_survives_loss_of_old_primary_during_switchover() {
-        SELF_HEALING.interrupt_at(Position::Step(3), OLD);
+        position_tests! {
+            site_move_survives_loss_after_transfer: SITE_MOVE, Position::AfterTransfer;
+        }
     }
 }

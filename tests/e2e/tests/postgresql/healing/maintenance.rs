@@ -47,11 +47,6 @@ fn check_patch(options: &HealingOptions) {
 mod long {
     use super::*;
 
-    #[test]
-    fn patch_of_three_servers_keeps_one_standby_synchronous() {
-        check_patch(&HealingOptions::default());
-    }
-
     /// Loses a host while the installer runs on a2. It must neither block commits nor be cut short.
     fn lose_host_during_installation(lost: usize) {
         with_group(&HealingOptions::default(), |group| {
@@ -280,5 +275,14 @@ mod long {
     #[test]
     fn patch_of_a_pair_blocks_no_commit_during_installations() {
         check_patch(&HealingOptions::pair());
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn patch_of_three_servers_keeps_one_standby_synchronous() {
+            check_patch(&HealingOptions::default());
+        }
     }
 }

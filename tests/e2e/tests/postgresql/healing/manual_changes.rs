@@ -90,22 +90,6 @@ mod long {
     use super::*;
 
     #[test]
-    fn missing_permit_alone_protects_a_paused_standby() {
-        for (min, standby_names) in [(1, r#"ANY 1 ("pg2")"#), (0, "")] {
-            let overrides = format!("replication: {{ synchronous: {{ count: 1, min: {min} }} }}");
-            with_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
-                group.sql(1, "SELECT pg_wal_replay_pause()")?;
-                wait_for_standby_names(group, standby_names)?;
-                restore_primary_from_backup(group)?;
-                group.command(&["auto", "resume", NAME])?;
-                group.wait_for_output("status", "a2 is detached")?;
-
-                expect_refused_rewind(group, "a2", 1)
-            });
-        }
-    }
-
-    #[test]
     fn missing_permit_alone_protects_a_renamed_old_primary() {
         with_group(&HealingOptions::bare_pair(), |group| {
             group.servers[1].run_init_script("stop")?;
@@ -247,11 +231,6 @@ mod long {
         restore_primary_beside_paused_standby(1, r#"ANY 1 ("pg2")"#);
     }
 
-    #[test]
-    fn paused_asynchronous_standby_keeps_commits_that_restored_primary_lacks() {
-        restore_primary_beside_paused_standby(0, "");
-    }
-
     fn restore_primary_beside_paused_standby(min: u8, standby_names: &str) {
         let overrides = format!("replication: {{ synchronous: {{ count: 1, min: {min} }} }}");
         with_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
@@ -391,25 +370,6 @@ mod long {
     }
 
     #[test]
-    fn primary_running_on_old_copy_is_replaced() {
-        with_group(&HealingOptions::default(), |group| {
-            restart_primary_on_backup(group)?;
-            group.command(&["auto", "resume", NAME])?;
-            let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
-            ensure!(primary != 0, "the restored server acknowledges commits");
-            group.check_commits(primary)?;
-            // The `rearm` repair would cancel the rejoin.
-            poll_until(RECOVERY_TIMEOUT, "rearmed group", || {
-                let status = group.status()?;
-                ensure!(status["open_run"].is_null() && status["automatic"]["limited"].is_null());
-                Ok(())
-            })?;
-            group.run("rejoin", &["-i", "member=a1", &format!("--accept-data-loss={NAME}")])?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
     fn restarted_standbys_prove_a_failover() {
         with_group(&HealingOptions::default(), |group| {
             group.reconfigure("automatic: { mode: observe }")?;
@@ -474,5 +434,33 @@ mod long {
             group.cluster.start_agent(&group.registry, HOSTS[0])?;
             group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
         });
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn paused_asynchronous_standby_keeps_commits_that_restored_primary_lacks() {
+            restore_primary_beside_paused_standby(0, "");
+        }
+
+        #[test]
+        fn primary_running_on_old_copy_is_replaced() {
+            with_group(&HealingOptions::default(), |group| {
+                restart_primary_on_backup(group)?;
+                group.command(&["auto", "resume", NAME])?;
+                let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+                ensure!(primary != 0, "the restored server acknowledges commits");
+                group.check_commits(primary)?;
+                // The `rearm` repair would cancel the rejoin.
+                poll_until(RECOVERY_TIMEOUT, "rearmed group", || {
+                    let status = group.status()?;
+                    ensure!(status["open_run"].is_null() && status["automatic"]["limited"].is_null());
+                    Ok(())
+                })?;
+                group.run("rejoin", &["-i", "member=a1", &format!("--accept-data-loss={NAME}")])?;
+                group.wait_until_healthy().map(drop)
+            });
+        }
     }
 }

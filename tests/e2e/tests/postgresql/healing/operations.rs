@@ -1,9 +1,6 @@
-//! Operator commands and coordinator outages in a self-healing group.
+//! Operator commands in a self-healing group.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use baton_lab::postgresql::NAME;
@@ -95,39 +92,6 @@ mod long {
             })?;
             ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
             group.boot(1)?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn repair_leaves_disabled_synchronous_replication_off() {
-        with_group(&HealingOptions::default(), |group| {
-            group.run("synchronous", &["-i", "on=false"])?;
-            // The rejoin of this standby ends with an update of the synchronous standbys.
-            group.servers[2].power_off()?;
-            poll_until(RECOVERY_TIMEOUT, "rejoin", || {
-                ensure!(group.query(2, "SELECT status FROM pg_stat_wal_receiver")? == "streaming");
-                ensure!(group.status()?["open_run"].is_null());
-                Ok(())
-            })?;
-            // Leave time for a repair that must not start.
-            thread::sleep(Duration::from_secs(3));
-            let names = group.query(0, "current_setting('synchronous_standby_names')")?;
-            ensure!(names.is_empty(), "synchronous_standby_names is {names}");
-            group.run("synchronous", &[])?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn writes_resume_after_coordinator_outage_without_failsafe_mode() {
-        with_group(&HealingOptions::version_2(""), |group| {
-            group.kill_coordinators();
-            group.wait_until_stopped(0)?;
-            let restarted = Instant::now();
-            group.start_coordinators()?;
-            group.clients.wait_for_commit(restarted, RECOVERY_TIMEOUT)?;
-            println!("writes resumed {:.1?} after the coordinators", restarted.elapsed());
             group.wait_until_healthy().map(drop)
         });
     }

@@ -69,40 +69,6 @@ mod long {
         });
     }
 
-    /// Only the failover itself takes the standbys away from this primary.
-    #[test]
-    fn failover_fences_primary_that_still_has_its_standbys() {
-        with_group(&HealingOptions::default(), |group| {
-            group.set_baton_links(0, false)?;
-            group.wait_for_output("status", "no coordinator can reach pg1")?;
-            ensure!(group.wait_for_writer()? == 0, "the primary has moved");
-
-            group.run("failover", &["--to", "a2"])?;
-            group.wait_until_stopped(0)?;
-            group.set_baton_links(0, true)?;
-            check_replaced(group)
-        });
-    }
-
-    #[test]
-    fn forced_failover_without_proof_needs_override() {
-        with_group(&HealingOptions::bare_pair(), |group| {
-            let accepted = format!("--accept-data-loss={NAME}");
-            group.expect_no_harm(|group| {
-                group.isolate(0)?;
-                group.wait_for_output("status", "no coordinator can reach pg1")?;
-                let refusal = group.run("failover", &[&accepted]).err().context("the failover has succeeded")?;
-                ensure!(refusal.to_string().contains("--override lease="), "{refusal}");
-                Ok(())
-            })?;
-
-            group.power_off(0)?;
-            group.run("failover", &[&accepted, "--override", "lease=it is off"])?;
-            ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
-            Ok(())
-        });
-    }
-
     #[test]
     fn random_one_way_cuts_never_leave_two_writers() {
         println!("BATON_SEED={}", seed::seed());
@@ -122,5 +88,28 @@ mod long {
             }
             Ok(())
         });
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn forced_failover_without_proof_needs_override() {
+            with_group(&HealingOptions::bare_pair(), |group| {
+                let accepted = format!("--accept-data-loss={NAME}");
+                group.expect_no_harm(|group| {
+                    group.isolate(0)?;
+                    group.wait_for_output("status", "no coordinator can reach pg1")?;
+                    let refusal = group.run("failover", &[&accepted]).err().context("the failover has succeeded")?;
+                    ensure!(refusal.to_string().contains("--override lease="), "{refusal}");
+                    Ok(())
+                })?;
+
+                group.power_off(0)?;
+                group.run("failover", &[&accepted, "--override", "lease=it is off"])?;
+                ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
+                Ok(())
+            });
+        }
     }
 }

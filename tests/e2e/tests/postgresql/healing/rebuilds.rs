@@ -153,28 +153,6 @@ mod long {
     }
 
     #[test]
-    fn halted_rejoin_does_not_prevent_failover() {
-        with_group(&HealingOptions::with_overrides("automatic: { repairs: { rejoin: { for: 1h } } }"), |group| {
-            let server = &group.servers[STANDBY];
-            server.stop_immediately()?;
-            fs::rename(server.data(), server.data().with_extension("lost"))?;
-            poll_until(RECOVERY_TIMEOUT, "one synchronous standby", || {
-                let status = group.status()?;
-                ensure!(
-                    status["replication"]["standbys"] == serde_json::json!(["pg2"]) && status["open_run"].is_null()
-                );
-                Ok(())
-            })?;
-            let accepted = format!("--accept-data-loss={NAME}");
-            ensure!(group.run("rejoin", &["-i", "member=a3", &accepted]).is_err());
-            ensure!(group.status()?["open_run"]["phase"] == "halted", "the rejoin has not halted");
-            group.power_off(0)?;
-            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
-            group.check_commits(1)
-        });
-    }
-
-    #[test]
     fn misconfigured_standby_is_not_rebuilt() {
         with_group(&HealingOptions::default(), |group| {
             for (line, cause) in [

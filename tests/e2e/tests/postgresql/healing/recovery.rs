@@ -72,21 +72,6 @@ mod long {
     }
 
     #[test]
-    fn new_primary_acknowledges_nothing_until_its_checkpointer_has_reloaded() {
-        with_group(&HealingOptions::with_overrides(NO_RESTART), |group| {
-            group.servers[1..].iter().for_each(|server| server.freeze_process("checkpointer"));
-            group.servers[0].kill()?;
-            poll_until(RECOVERY_TIMEOUT, "a promotion that waits", || {
-                let sql = "SELECT count(*) FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND pg_is_in_recovery()";
-                ensure!(group.query(1, sql)? != "0" || group.query(2, sql)? != "0");
-                Ok(())
-            })?;
-            group.end_faults()?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
     fn aborted_failover_resumes_replication() {
         with_group(&HealingOptions::version_2("lease: { lasts: 2m }"), |group| {
             group.command(&["auto", "pause", NAME])?;
@@ -155,5 +140,25 @@ mod long {
             group.servers[1].kill()?;
             group.wait_until_healthy().map(drop)
         });
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn new_primary_acknowledges_nothing_until_its_checkpointer_has_reloaded() {
+            with_group(&HealingOptions::with_overrides(NO_RESTART), |group| {
+                group.servers[1..].iter().for_each(|server| server.freeze_process("checkpointer"));
+                group.servers[0].kill()?;
+                poll_until(RECOVERY_TIMEOUT, "a promotion that waits", || {
+                    let sql =
+                        "SELECT count(*) FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND pg_is_in_recovery()";
+                    ensure!(group.query(1, sql)? != "0" || group.query(2, sql)? != "0");
+                    Ok(())
+                })?;
+                group.end_faults()?;
+                group.wait_until_healthy().map(drop)
+            });
+        }
     }
 }

@@ -438,8 +438,12 @@ mod long {
         });
     }
 
-    #[test]
-    fn rehearsal_leaves_production_untouched() {
-        check_production_is_untouched(15);
+    mod release {
+        use super::*;
+
+        #[test]
+        fn rehearsal_leaves_production_untouched() {
+            check_production_is_untouched(15);
+        }
     }
 }

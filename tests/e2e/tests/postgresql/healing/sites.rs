@@ -147,5 +147,28 @@ macro_rules! site_tests {
 }
 
 mod long {
-    site_tests!(any, same, other);
+    site_tests!(any, same);
+
+    mod other {
+        use super::super::*;
+
+        #[test]
+        fn lost_host_ends_as_forecast() {
+            check_before_and_after_move("other", Loss::Host);
+        }
+
+        #[test]
+        fn lost_link_ends_as_forecast() {
+            check_before_and_after_move("other", Loss::Link);
+        }
+
+        mod release {
+            use super::*;
+
+            #[test]
+            fn lost_site_ends_as_forecast() {
+                check_before_and_after_move("other", Loss::Site);
+            }
+        }
+    }
 }

@@ -387,11 +387,6 @@ mod long {
     }
 
     #[test]
-    fn stopped_consumers_resume_after_three_moves_on_version_15() {
-        with_consumers(15, "", move_while_consumers_are_stopped);
-    }
-
-    #[test]
     #[ignore = "needs other PostgreSQL versions, which tests/long servers downloads"]
     fn stopped_consumers_resume_after_three_moves_on_version_18() {
         with_consumers(18, "", move_while_consumers_are_stopped);
@@ -504,5 +499,14 @@ mod long {
     #[test]
     fn consumers_resume_after_two_moves_on_version_15() {
         with_consumers(15, "", move_while_consumers_run);
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn stopped_consumers_resume_after_three_moves_on_version_15() {
+            with_consumers(15, "", move_while_consumers_are_stopped);
+        }
     }
 }

@@ -132,12 +132,16 @@ mod long {
         });
     }
 
-    #[test]
-    fn primary_on_frozen_wal_disk_is_replaced_and_rejoins() {
-        with_group(&separate_wal(), |group| {
-            expect_failover(group, wal_disk(group)?, "WAL disk")?;
-            group.end_faults()?;
-            group.wait_until_healthy().map(drop)
-        });
+    mod release {
+        use super::*;
+
+        #[test]
+        fn primary_on_frozen_wal_disk_is_replaced_and_rejoins() {
+            with_group(&separate_wal(), |group| {
+                expect_failover(group, wal_disk(group)?, "WAL disk")?;
+                group.end_faults()?;
+                group.wait_until_healthy().map(drop)
+            });
+        }
     }
 }

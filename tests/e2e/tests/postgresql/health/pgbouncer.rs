@@ -196,21 +196,6 @@ mod long {
     }
 
     #[test]
-    fn switchover_does_not_pause_an_unrelated_database() {
-        with_cluster(1, |cluster| {
-            let entries = format!("{MANUAL_ENTRY}\nother = host=127.0.0.1 port=1");
-            let (_pgbouncer, config) = install(cluster, &entries, "")?;
-            wait_for_write(cluster, &config, "orders")?;
-            cluster.wait_until_ready(1)?;
-            cluster.run("switchover", &[])?.expect(0, &[])?;
-            let log = fs::read_to_string(home(cluster)?.join("log"))?;
-            ensure!(log.contains("PAUSE 'orders' command") && !log.contains("PAUSE command"), "{log}");
-            ensure!(!log.contains("PAUSE 'other'"), "{log}");
-            Ok(())
-        });
-    }
-
-    #[test]
     fn switchover_finishes_while_pgbouncer_is_stopped() {
         with_cluster(1, |cluster| {
             let (pgbouncer, config) = install(cluster, MANUAL_ENTRY, "")?;

@@ -176,11 +176,15 @@ async fn run_rounds(pair: &mut PostgresPairFixture) -> Result<()> {
 }
 
 #[test]
-fn synchronous_failover_loses_no_commits() {
-    run_scenario(run_rounds);
-}
-
-#[test]
 fn failover_with_stored_proof_loses_no_commits() {
     run_scenario_on_version(1, run_rounds);
+}
+
+mod release {
+    use super::*;
+
+    #[test]
+    fn synchronous_failover_loses_no_commits() {
+        run_scenario(run_rounds);
+    }
 }

@@ -145,23 +145,6 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: PrimaryFaultWithAsyncR
     Ok(format!("{} ms of downtime; {} writes lost", took.as_millis(), lost.len()))
 }
 
-#[test]
-fn asynchronous_failover_loses_only_unreplicated_writes() {
-    run_scenario(async |pair: &mut PostgresPairFixture| {
-        let all = [
-            PrimaryFaultWithAsyncReplication::Killed,
-            PrimaryFaultWithAsyncReplication::HostLost { was_sampled: true },
-            PrimaryFaultWithAsyncReplication::HostLost { was_sampled: false },
-        ];
-        let rounds = pair.choose_faults(all, round_count("BATON_FAILOVERS", all.len()).div_ceil(4).max(all.len()));
-        for (index, fault) in rounds.into_iter().enumerate() {
-            let summary = run_round(pair, fault).await.with_context(|| format!("failover {}: {fault:?}", index + 1))?;
-            println!("failover {}: {fault:?}: {summary}", index + 1);
-        }
-        anyhow::Ok(())
-    });
-}
-
 /// Both hosts lose power with synchronous replication on. The primary returns alone, is promoted and accepts writes
 /// asynchronously. Then its host is lost again.
 async fn lose_both_hosts(pair: &mut PostgresPairFixture) -> Result<()> {
@@ -214,4 +197,26 @@ fn failover_ignores_synchronous_replication_status_recorded_before_last_promotio
     run_scenario_on_version(1, async |pair: &mut PostgresPairFixture| {
         lose_both_hosts(pair).await.context("both hosts lost power")
     });
+}
+
+mod release {
+    use super::*;
+
+    #[test]
+    fn asynchronous_failover_loses_only_unreplicated_writes() {
+        run_scenario(async |pair: &mut PostgresPairFixture| {
+            let all = [
+                PrimaryFaultWithAsyncReplication::Killed,
+                PrimaryFaultWithAsyncReplication::HostLost { was_sampled: true },
+                PrimaryFaultWithAsyncReplication::HostLost { was_sampled: false },
+            ];
+            let rounds = pair.choose_faults(all, round_count("BATON_FAILOVERS", all.len()).div_ceil(4).max(all.len()));
+            for (index, fault) in rounds.into_iter().enumerate() {
+                let summary =
+                    run_round(pair, fault).await.with_context(|| format!("failover {}: {fault:?}", index + 1))?;
+                println!("failover {}: {fault:?}: {summary}", index + 1);
+            }
+            anyhow::Ok(())
+        });
+    }
 }

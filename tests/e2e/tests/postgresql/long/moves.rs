@@ -86,13 +86,18 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: SwitchoverTargetFault)
     Ok(format!("{} ms of downtime; {first}", took.as_millis()))
 }
 
-#[test]
-fn switchover_to_faulty_standby_loses_no_commits() {
-    run_scenario(async |pair: &mut PostgresPairFixture| {
-        for (index, fault) in pair.choose_faults(ALL, round_count("BATON_MOVES", ALL.len())).into_iter().enumerate() {
-            let summary = run_round(pair, fault).await.with_context(|| format!("move {}: {fault:?}", index + 1))?;
-            println!("move {}: {fault:?}: {summary}", index + 1);
-        }
-        anyhow::Ok(())
-    });
+mod release {
+    use super::*;
+
+    #[test]
+    fn switchover_to_faulty_standby_loses_no_commits() {
+        run_scenario(async |pair: &mut PostgresPairFixture| {
+            for (index, fault) in pair.choose_faults(ALL, round_count("BATON_MOVES", ALL.len())).into_iter().enumerate()
+            {
+                let summary = run_round(pair, fault).await.with_context(|| format!("move {}: {fault:?}", index + 1))?;
+                println!("move {}: {fault:?}: {summary}", index + 1);
+            }
+            anyhow::Ok(())
+        });
+    }
 }

@@ -38,29 +38,33 @@ fn prepare(host: &VirtualHost) -> Result<()> {
     host.run(60, &["systemctl", "daemon-reload"]).map(drop)
 }
 
-#[test]
-fn two_unreplicated_postgresql_servers_never_accept_writes_simultaneously() {
-    let Some(world) = VirtualHostTestEnvironment::build(&[WRAPPER.unit, SERVER.unit]) else { return };
-    let (seed, count) =
-        (seed::seed(), env::var("BATON_MOVES").map_or(2, |text| text.parse::<usize>().expect("a number")));
-    println!("BATON_SEED={seed} BATON_MOVES={count}");
-    world.run_scenario(|world| {
-        HOSTS.iter().try_for_each(|host| prepare(&world.hosts[host]))?;
-        world.take_over(&WRAPPER)?;
-        for (index, step) in moves::choose_moves(seed, count).into_iter().enumerate() {
-            // Test both the wrapper systemd unit and the server's own unit, because an administrator may configure
-            // either.
-            let service = if index < count.div_ceil(2) { WRAPPER } else { SERVER };
-            if index == count.div_ceil(2) {
-                world.apply(&service, "on")?;
-                world.wait_until_healthy(&service)?;
+mod release {
+    use super::*;
+
+    #[test]
+    fn two_unreplicated_postgresql_servers_never_accept_writes_simultaneously() {
+        let Some(world) = VirtualHostTestEnvironment::build(&[WRAPPER.unit, SERVER.unit]) else { return };
+        let (seed, count) =
+            (seed::seed(), env::var("BATON_MOVES").map_or(2, |text| text.parse::<usize>().expect("a number")));
+        println!("BATON_SEED={seed} BATON_MOVES={count}");
+        world.run_scenario(|world| {
+            HOSTS.iter().try_for_each(|host| prepare(&world.hosts[host]))?;
+            world.take_over(&WRAPPER)?;
+            for (index, step) in moves::choose_moves(seed, count).into_iter().enumerate() {
+                // Test both the wrapper systemd unit and the server's own unit, because an administrator may configure
+                // either.
+                let service = if index < count.div_ceil(2) { WRAPPER } else { SERVER };
+                if index == count.div_ceil(2) {
+                    world.apply(&service, "on")?;
+                    world.wait_until_healthy(&service)?;
+                }
+                println!("{index}: {step:?} of {}, from {}", service.unit, world.current_host(&service));
+                world.move_service(step, &service, SERVER.unit).with_context(|| format!("move {index}: {step:?}"))?;
+                world.wait_until_healthy(&service).with_context(|| format!("after move {index}: {step:?}"))?;
             }
-            println!("{index}: {step:?} of {}, from {}", service.unit, world.current_host(&service));
-            world.move_service(step, &service, SERVER.unit).with_context(|| format!("move {index}: {step:?}"))?;
-            world.wait_until_healthy(&service).with_context(|| format!("after move {index}: {step:?}"))?;
-        }
-        let periods = world.primary_periods(&WRAPPER)?;
-        println!("{} moves, no split brain; longest downtime {:?}", periods.len() - 1, longest_gap(&periods));
-        Ok(())
-    });
+            let periods = world.primary_periods(&WRAPPER)?;
+            println!("{} moves, no split brain; longest downtime {:?}", periods.len() - 1, longest_gap(&periods));
+            Ok(())
+        });
+    }
 }

@@ -158,20 +158,24 @@ fn fail_over_from_frozen_agent(world: &VirtualHostTestEnvironment) -> Result<()>
     wait_for_holders(world, &[HOSTS[0]])
 }
 
-#[test]
-fn only_the_primary_has_the_address_after_each_failure() {
-    let Some(world) = VirtualHostTestEnvironment::build(&[]) else { return };
-    world.run_scenario(|world| {
-        install_databases(world)?;
-        world.cluster.wait_for_agents(&HOSTS, TIMEOUT)?;
-        assign_for_first_time(world)?;
-        println!("start assigned the address");
-        roll_back_switchover(world)?;
-        println!("a rollback restored it");
-        reboot_primary(world)?;
-        println!("start assigned it after a reboot");
-        fail_over_from_isolated_primary(world)?;
-        println!("an isolated primary dropped it");
-        fail_over_from_frozen_agent(world)
-    });
+mod release {
+    use super::*;
+
+    #[test]
+    fn only_the_primary_has_the_address_after_each_failure() {
+        let Some(world) = VirtualHostTestEnvironment::build(&[]) else { return };
+        world.run_scenario(|world| {
+            install_databases(world)?;
+            world.cluster.wait_for_agents(&HOSTS, TIMEOUT)?;
+            assign_for_first_time(world)?;
+            println!("start assigned the address");
+            roll_back_switchover(world)?;
+            println!("a rollback restored it");
+            reboot_primary(world)?;
+            println!("start assigned it after a reboot");
+            fail_over_from_isolated_primary(world)?;
+            println!("an isolated primary dropped it");
+            fail_over_from_frozen_agent(world)
+        });
+    }
 }

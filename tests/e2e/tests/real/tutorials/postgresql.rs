@@ -157,39 +157,43 @@ fn postgresql_tutorial_stays_within_its_commands_and_words() {
 mod long {
     use super::*;
 
-    #[test]
-    fn postgresql_tutorial_works_as_printed() {
-        if !virtual_host::is_supported() {
-            return;
-        }
-        TutorialSite::run_scenario(|site| {
-            DATABASE_HOSTS.iter().try_for_each(|host| install_postgresql(site, host))?;
-            for block in read_code_blocks(PAGE) {
-                if block.text.contains("systemctl kill") {
-                    write_and_replicate(site, "db2", "db1", 2)?;
-                    wait_for_end_of_grace_period(site)?;
-                }
-                site.follow(&block)?;
-                if block.text.starts_with("baton cluster init") {
-                    write_and_replicate(site, "db1", "db2", 1)?;
-                    check_setup_scripts(site)?;
-                    check_init_reports_other_programs(site)?;
-                } else if block.text.starts_with("replication:") {
-                    let file = site.path("orders.yaml");
-                    fs::write(&file, fs::read_to_string(&file)? + &block.text)?;
-                } else if block.language == "yaml" {
-                    check_generated_files(site, &block)?;
-                } else if block.language == "text" {
-                    site.wait_for_output("baton status orders", &block.text)?;
-                }
+    mod release {
+        use super::*;
+
+        #[test]
+        fn postgresql_tutorial_works_as_printed() {
+            if !virtual_host::is_supported() {
+                return;
             }
-            // The generated policies do not allow discovery.
-            site.wait_for_output(INIT, "discovery = true")?;
-            write_and_replicate(site, "db1", "db2", 3)?;
-            // A rejoin would hide a missing privilege behind a full copy.
-            ensure!(query(site, "db1", "SELECT rolsuper FROM pg_roles WHERE rolname = $$replicator$$")? == "f");
-            query(site, "db1", REWIND_QUERIES)?;
-            site.check_agent_logs()
-        });
+            TutorialSite::run_scenario(|site| {
+                DATABASE_HOSTS.iter().try_for_each(|host| install_postgresql(site, host))?;
+                for block in read_code_blocks(PAGE) {
+                    if block.text.contains("systemctl kill") {
+                        write_and_replicate(site, "db2", "db1", 2)?;
+                        wait_for_end_of_grace_period(site)?;
+                    }
+                    site.follow(&block)?;
+                    if block.text.starts_with("baton cluster init") {
+                        write_and_replicate(site, "db1", "db2", 1)?;
+                        check_setup_scripts(site)?;
+                        check_init_reports_other_programs(site)?;
+                    } else if block.text.starts_with("replication:") {
+                        let file = site.path("orders.yaml");
+                        fs::write(&file, fs::read_to_string(&file)? + &block.text)?;
+                    } else if block.language == "yaml" {
+                        check_generated_files(site, &block)?;
+                    } else if block.language == "text" {
+                        site.wait_for_output("baton status orders", &block.text)?;
+                    }
+                }
+                // The generated policies do not allow discovery.
+                site.wait_for_output(INIT, "discovery = true")?;
+                write_and_replicate(site, "db1", "db2", 3)?;
+                // A rejoin would hide a missing privilege behind a full copy.
+                ensure!(query(site, "db1", "SELECT rolsuper FROM pg_roles WHERE rolname = $$replicator$$")? == "f");
+                query(site, "db1", REWIND_QUERIES)?;
+                site.check_agent_logs()
+            });
+        }
     }
 }

@@ -12,7 +12,7 @@ use super::fixture::{GROUP, MySqlHosts, SEMI_SYNC_TRIO};
 mod mariadb {
     use super::*;
 
-    contract_tests!(check_flavor);
+    contract_tests!(check_flavor, move_and_failover);
 
     async fn check_flavor(case: Case) {
         check_contract(Flavor::MariaDb, case).await;
@@ -22,7 +22,7 @@ mod mariadb {
 mod mysql_8 {
     use super::*;
 
-    contract_tests!(check_flavor);
+    contract_tests!(check_flavor, move_and_failover);
 
     async fn check_flavor(case: Case) {
         check_contract(Flavor::MySql("8.4"), case).await;

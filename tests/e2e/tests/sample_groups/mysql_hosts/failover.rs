@@ -49,11 +49,6 @@ mod long {
         errant_transaction_is_named_and_not_fetched,
     );
 
-    #[test]
-    fn mysql_failover_fetches_commits_from_the_other_replica() -> Result<()> {
-        commits_are_fetched_from_the_other_replica(Flavor::MySql("8.4"))
-    }
-
     fn commits_of_a_living_primary_are_fetched_or_not_discarded(flavor: Flavor) -> Result<()> {
         with_hosts(flavor, PATIENT, |hosts| {
             hosts.network.cut(NODES[0], NODES[1])?;
@@ -143,5 +138,14 @@ mod long {
             hosts.wait_for_status("several GTID domains (0, 7), which Baton does not handle")?;
             hosts.run("switchover", 5).map(drop)
         })
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn mysql_failover_fetches_commits_from_the_other_replica() -> Result<()> {
+            commits_are_fetched_from_the_other_replica(Flavor::MySql("8.4"))
+        }
     }
 }

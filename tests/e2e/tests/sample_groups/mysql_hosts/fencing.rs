@@ -17,12 +17,12 @@ mod long {
         flavor_tests,
     };
 
-    flavor_tests!(
-        isolated_primary_ends_a_batch_job,
-        hung_primary_is_killed_by_failover,
-        hung_primary_is_killed_under_a_lease,
-        old_policy_keeps_working_and_status_asks_for_the_new,
-    );
+    flavor_tests!(hung_primary_is_killed_by_failover);
+
+    #[test]
+    fn isolated_mariadb_primary_ends_a_batch_job() -> Result<()> {
+        isolated_primary_ends_a_batch_job(Flavor::MariaDb)
+    }
 
     fn isolated_primary_ends_a_batch_job(flavor: Flavor) -> Result<()> {
         with_hosts(flavor, HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
@@ -53,25 +53,9 @@ mod long {
         })
     }
 
-    fn hung_primary_is_killed_under_a_lease(flavor: Flavor) -> Result<()> {
-        with_hosts(flavor, HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
-            ensure!(hosts.servers[1].signal(Signal::STOP));
-            hosts.wait_for_status("standby h2 is in an unknown state")?;
-            hosts.wait_for_status("stopping it as a precaution")?;
-            hosts.wait_for_status("BTN-0863")?;
-            ensure!(hosts.servers[1].signal(Signal::CONT), "a replica that hangs was killed");
-            hosts.wait_until_ready()?;
-
-            ensure!(hosts.servers[0].signal(Signal::STOP));
-            hosts.cut_from_coordinators(0)?;
-            ensure!(hosts.wait_for_writer(Some(0))? == 1);
-            ensure!(hosts.servers[0].has_exited(), "the old primary would commit when it continues");
-            Ok(())
-        })
-    }
-
-    fn old_policy_keeps_working_and_status_asks_for_the_new(flavor: Flavor) -> Result<()> {
-        with_hosts(flavor, HostOptions { has_old_policy: true, ..PAIR }, |hosts| {
+    #[test]
+    fn old_policy_keeps_working_and_status_asks_for_the_new() -> Result<()> {
+        with_hosts(Flavor::MariaDb, HostOptions { has_old_policy: true, ..PAIR }, |hosts| {
             hosts.wait_for_status("so a server that hangs cannot be fenced")?;
             hosts.run("switchover", 0)?;
             hosts.wait_until_ready()?;
@@ -136,5 +120,32 @@ mod long {
             hosts.sql(0, "SET GLOBAL offline_mode = 1")?;
             hosts.wait_for_status("offline_mode is on")
         })
+    }
+
+    mod release {
+        use super::*;
+
+        #[test]
+        fn isolated_mysql_primary_ends_a_batch_job() -> Result<()> {
+            isolated_primary_ends_a_batch_job(Flavor::MySql("8.4"))
+        }
+
+        #[test]
+        fn hung_primary_is_killed_under_a_lease() -> Result<()> {
+            with_hosts(Flavor::MariaDb, HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
+                ensure!(hosts.servers[1].signal(Signal::STOP));
+                hosts.wait_for_status("standby h2 is in an unknown state")?;
+                hosts.wait_for_status("stopping it as a precaution")?;
+                hosts.wait_for_status("BTN-0863")?;
+                ensure!(hosts.servers[1].signal(Signal::CONT), "a replica that hangs was killed");
+                hosts.wait_until_ready()?;
+
+                ensure!(hosts.servers[0].signal(Signal::STOP));
+                hosts.cut_from_coordinators(0)?;
+                ensure!(hosts.wait_for_writer(Some(0))? == 1);
+                ensure!(hosts.servers[0].has_exited(), "the old primary would commit when it continues");
+                Ok(())
+            })
+        }
     }
 }

@@ -46,7 +46,7 @@ pub struct HostOptions<'a> {
     /// Further products, and keys of the group file.
     pub add_ons: &'a [&'a str],
     pub overrides: &'a str,
-    /// Whether the policies lack the server's program, as those of earlier releases do.
+    /// Whether the policies lack MariaDB's server program, as those of earlier releases do.
     pub has_old_policy: bool,
 }
 
@@ -134,7 +134,7 @@ samples: {{ replication: {{ every: 2s }} }}\ncomponents: {{ writes: {{ every: 1s
             ensure!(output.status.success(), "baton policy: {}", text_of(&output));
             let mut policy = String::from_utf8(output.stdout)?;
             if options.has_old_policy {
-                policy = policy.replace("/mariadbd\"", "/none\"").replace("/mysqld\"", "/none\"");
+                policy = policy.replace("/mariadbd\"", "/none\"");
             }
             let secrets = [(self.flavor.name(), PASSWORD), ("dns_key", KEY_SECRET)];
             let agent = TestAgentConfig {

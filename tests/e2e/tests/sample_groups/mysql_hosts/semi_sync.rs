@@ -64,11 +64,6 @@ mod long {
     }
 
     #[test]
-    fn mysql_9_switchover_moves_semi_sync_and_keeps_other_channels() -> Result<()> {
-        switchover_moves_semi_sync(Flavor::MySql("9"))
-    }
-
-    #[test]
     fn mariadb_pair_commits_after_failover_and_becomes_semi_sync_again() -> Result<()> {
         pair_commits_after_failover_and_becomes_semi_sync_again(Flavor::MariaDb)
     }

@@ -2,7 +2,11 @@
 
 use crate::healing::{fixture::minutes_or, unattended::run_for};
 
-#[test]
-fn group_recovers_from_random_faults_without_operator() {
-    run_for(minutes_or(5.0));
+mod release {
+    use super::*;
+
+    #[test]
+    fn group_recovers_from_random_faults_without_operator() {
+        run_for(minutes_or(5.0));
+    }
 }

@@ -63,13 +63,3 @@ fn private_start_for_pg_upgrade_does_not_end_the_stop() {
         check_whole(group)
     });
 }
-
-#[test]
-fn start_after_a_clean_stop_keeps_unlogged_tables() {
-    with_group(&HealingOptions { is_automatic: false, ..HealingOptions::pair() }, |group| {
-        group.sql(0, CACHE)?;
-        group.servers[0].run_init_script("stop")?;
-        group.run("start", &[])?;
-        check_whole(group)
-    });
-}

@@ -118,39 +118,6 @@ fn failover_ignores_unlogged_rows_and_keeps_verification() {
 }
 
 #[test]
-fn subscription_gets_every_row_despite_a_failover() {
-    let options =
-        HealingOptions { server_settings: "wal_retrieve_retry_interval = 1s".into(), ..HealingOptions::pair() };
-    with_group(&options, |group| {
-        let root = group.servers[0].home.parent().context("the server has no parent directory")?.to_owned();
-        let endpoints = vec![("publisher".to_owned(), "127.0.0.1".to_owned(), 5432)];
-        group.registry.add_data(&root.join("publisher/data"))?;
-        let setup = PostgresServerOptions { programs: options.bin_dir(), endpoints, fsync: false };
-        let publisher = group.runtime.block_on(servers::build(&root, &setup))?.remove(0);
-        let publish = |group: &HealingGroup, sql: &str| group.runtime.block_on(publisher.run(sql));
-
-        // All hosts reach its socket, also during the partition.
-        publish(group, "ALTER SYSTEM SET wal_level = logical")?;
-        publish(group, &format!("ALTER SYSTEM SET unix_socket_directories = '{}'", publisher.home.display()))?;
-        ["stop", "start"].iter().try_for_each(|verb| publisher.run_init_script(verb))?;
-        publish(group, "CREATE TABLE payments (id int PRIMARY KEY); CREATE PUBLICATION feed FOR TABLE payments")?;
-        group.sql(0, "CREATE TABLE payments (id int PRIMARY KEY)")?;
-        let source = format!("CONNECTION 'host={}' PUBLICATION feed", publisher.home.display());
-        group.sql(0, &format!("CREATE SUBSCRIPTION \"Feed\" {source} WITH (copy_data = false, slot_name = feed)"))?;
-        wait_for_value(group, 1, "SELECT subsynccommit FROM pg_subscription", "on")?;
-        publish(group, "INSERT INTO payments VALUES (1)")?;
-        wait_for_value(group, 1, "SELECT count(*) FROM payments", "1")?;
-        group.wait_for_automatic_failover_forecast()?;
-
-        group.isolate(0)?;
-        publish(group, "INSERT INTO payments VALUES (2)")?;
-        wait_for_value(group, 1, "pg_is_in_recovery()", "false")?;
-        group.end_faults()?;
-        wait_for_value(group, 1, "SELECT count(*) FROM payments", "2")
-    });
-}
-
-#[test]
 fn failover_without_repairs_needs_consent_for_an_asynchronous_subscription() {
     with_group(&HealingOptions { is_automatic: false, ..HealingOptions::pair() }, |group| {
         let create = "CREATE SUBSCRIPTION feed CONNECTION 'host=/nonexistent' PUBLICATION feed WITH (connect = false)";
@@ -168,4 +135,42 @@ fn failover_without_repairs_needs_consent_for_an_asynchronous_subscription() {
         group.run("failover", &[]).err().context("the role has moved")?;
         wait_for_value(group, 1, "pg_is_in_recovery()", "true")
     });
+}
+
+mod release {
+    use super::*;
+
+    #[test]
+    fn subscription_gets_every_row_despite_a_failover() {
+        let options =
+            HealingOptions { server_settings: "wal_retrieve_retry_interval = 1s".into(), ..HealingOptions::pair() };
+        with_group(&options, |group| {
+            let root = group.servers[0].home.parent().context("the server has no parent directory")?.to_owned();
+            let endpoints = vec![("publisher".to_owned(), "127.0.0.1".to_owned(), 5432)];
+            group.registry.add_data(&root.join("publisher/data"))?;
+            let setup = PostgresServerOptions { programs: options.bin_dir(), endpoints, fsync: false };
+            let publisher = group.runtime.block_on(servers::build(&root, &setup))?.remove(0);
+            let publish = |group: &HealingGroup, sql: &str| group.runtime.block_on(publisher.run(sql));
+
+            // All hosts reach its socket, also during the partition.
+            publish(group, "ALTER SYSTEM SET wal_level = logical")?;
+            publish(group, &format!("ALTER SYSTEM SET unix_socket_directories = '{}'", publisher.home.display()))?;
+            ["stop", "start"].iter().try_for_each(|verb| publisher.run_init_script(verb))?;
+            publish(group, "CREATE TABLE payments (id int PRIMARY KEY); CREATE PUBLICATION feed FOR TABLE payments")?;
+            group.sql(0, "CREATE TABLE payments (id int PRIMARY KEY)")?;
+            let source = format!("CONNECTION 'host={}' PUBLICATION feed", publisher.home.display());
+            group
+                .sql(0, &format!("CREATE SUBSCRIPTION \"Feed\" {source} WITH (copy_data = false, slot_name = feed)"))?;
+            wait_for_value(group, 1, "SELECT subsynccommit FROM pg_subscription", "on")?;
+            publish(group, "INSERT INTO payments VALUES (1)")?;
+            wait_for_value(group, 1, "SELECT count(*) FROM payments", "1")?;
+            group.wait_for_automatic_failover_forecast()?;
+
+            group.isolate(0)?;
+            publish(group, "INSERT INTO payments VALUES (2)")?;
+            wait_for_value(group, 1, "pg_is_in_recovery()", "false")?;
+            group.end_faults()?;
+            wait_for_value(group, 1, "SELECT count(*) FROM payments", "2")
+        });
+    }
 }
