@@ -260,4 +260,29 @@ mod tests {
         state.groups.values_mut().for_each(|stored| stored.unsettled = Some(Moment(1)));
         assert_eq!(newly_automatic_unconfirmed_groups(&state, &updates), [group.name]);
     }
+
+    #[tokio::test]
+    async fn lease_must_outlast_leader_election() {
+        use baton_proto::v1::{ApplyRequest, SourceFile};
+
+        let leased = |lasts: &str| {
+            let exclusive = "{ process: { program: db } }, exclusive: true";
+            let file = crate::fixtures::group_file().replace("{ service: { name: db } }", exclusive);
+            format!("{file}lease: {lasts}\n")
+        };
+        let directory = tempfile::tempdir().expect("a directory");
+        let api = crate::api::views::tests::api(directory.path(), &leased("5s")).await;
+        let status = api.status(&Default::default()).await.expect("a status");
+        let status: serde_json::Value = serde_json::from_slice(&status).expect("a document");
+        assert_eq!(status["groups"][0]["lease"]["lasts"], "5s");
+        assert!(check_lease_outlasts_election(&stored(&leased("5s"), FAILOVER).0, api.election_max).is_ok());
+
+        let files = crate::fixtures::with_failover(&leased("1s").replace("shop", "bank"), FAILOVER);
+        let request =
+            ApplyRequest { files: files.map(|(path, text)| SourceFile { path, text }).into(), ..Default::default() };
+        let Err(refused) = api.apply(ChangeActor::Operator("ana".to_owned()), request).await else {
+            panic!("the lease is too short")
+        };
+        assert!(refused.message().starts_with("BTN-0187 ") && refused.message().contains("x 5/4 ="), "{refused}");
+    }
 }

@@ -420,4 +420,28 @@ mod tests {
         assert_eq!(expected.map(|(text, _)| found(text)), expected.map(|(_, known)| known));
         assert_eq!(["kasse", "kasse2", "shop"].map(found), [None; 3]);
     }
+
+    #[tokio::test]
+    async fn connected_standby_is_declared_lost_only_with_anyway() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let api = crate::api::views::tests::api(directory.path(), UNFENCED).await;
+        api.sessions.open(&"db2".parse().expect("a name"), Default::default());
+        let declare_lost = async |guard: &str| {
+            let request = baton_proto::v1::ActRequest {
+                verb: "lost".to_owned(),
+                group: "shop".to_owned(),
+                member: "b".to_owned(),
+                reason: "its disks are sold".to_owned(),
+                guard: guard.to_owned(),
+                ..Default::default()
+            };
+            api.act(baton_model::author::ChangeActor::Operator("ana".to_owned()), request).await
+        };
+
+        let refused = declare_lost("").await.expect_err("db2 is connected");
+        assert!(refused.message().starts_with("BTN-0176 ") && refused.message().contains("db2"), "{refused}");
+        declare_lost("anyway").await.expect("the check is overridden");
+        let group = api.stored_group(&"shop".parse().expect("a name")).expect("the group exists");
+        assert!(matches!(group.standings["b"], state::MemberUnavailability::Lost { .. }));
+    }
 }

@@ -34,6 +34,8 @@ use crate::{authorization::OperatorApiCall, blocking, proposer::scoped_request_i
 mod planning;
 mod scheduling;
 mod selection;
+#[cfg(test)]
+mod tests;
 mod unknown_sites;
 
 use planning::{PlannedGroup, SitePlan};

@@ -483,4 +483,23 @@ mod tests {
         let bank = &views[0];
         assert_eq!((bank.primary.as_str(), bank.members.len(), bank.runbooks.len()), ("a", 2, 1));
     }
+
+    #[test]
+    fn status_promises_no_retry_of_aborted_step() {
+        use baton_engine::{command::LogCommand, state::RepairRule};
+
+        let steps = "steps:\n  - role.transfer: {}\n  - { on: new.database, service.start: { name: db } }\n";
+        let mut fixture = crate::fixtures::RunFixture::start(UNFENCED, steps);
+        fixture.finish_task("2", "db2", baton_model::outcome::TaskOutcome::Failed);
+        fixture.apply_command("ana", LogCommand::AbortRun { run: fixture.run.clone() });
+
+        let mut group = fixture.state.groups[&fixture.run.group].clone();
+        let runbook: RunbookName = "restart".parse().expect("a name");
+        let repair = RepairRule { runbook: runbook.clone(), priority: 1, rate_limit: "none".parse().expect("a limit") };
+        Arc::make_mut(&mut group.definition).automatic.as_mut().expect("a rule").repairs.insert(runbook, repair);
+        assert!(!owed_steps(&group).expect("steps are owed").is_retried);
+
+        Arc::make_mut(group.owed.as_mut().expect("steps are owed")).held.clear();
+        assert!(owed_steps(&group).expect("steps are owed").is_retried);
+    }
 }

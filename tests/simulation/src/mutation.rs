@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn all_mutation_patches_apply_cleanly() {
         let patches = patches().expect("the mutation patches can be listed");
-        assert_eq!(patches.len(), 46);
+        assert!(patches.len() >= 60, "{} patches", patches.len());
         // Only within one file does git check each patch against the result of the earlier ones.
         let all = tempfile::NamedTempFile::new().expect("a file");
         let texts: Vec<String> = patches.iter().map(|patch| fs::read_to_string(patch).expect("a patch")).collect();

@@ -64,6 +64,15 @@ fn primary_that_a_switchover_stopped_has_not_failed() {
 }
 
 #[test]
+fn failover_keeps_target_of_switchover_unless_it_would_serve_worse() {
+    let switchover = with_run(USUAL.snapshot(), "switchover", Some("c"));
+    for (target, expected) in [(UP, "100: failover to c"), (Impaired, "100: failover to b")] {
+        let mut leader = ModelLeader::new(observe(&switchover, &[Down, UP, target]));
+        assert_eq!(first_recovery(&mut leader), expected, "{target:?}");
+    }
+}
+
+#[test]
 fn planned_downtime_lasts_for_grace_period_after_its_run() {
     let mut switchover = with_run(USUAL.snapshot(), "switchover", Some("b"));
     finish_through(run_mut(&mut switchover), stops_server);

@@ -13,6 +13,38 @@ fn needs_detach(snapshot: &GroupSnapshot) -> bool {
     repairs::evaluate(snapshot).unwrap().iter().any(|repair| repair.name.as_str() == "detach")
 }
 
+fn needed_repairs(snapshot: &GroupSnapshot) -> Vec<String> {
+    repairs::evaluate(snapshot).unwrap().iter().map(|repair| format!("{} {}", repair.name, repair.member)).collect()
+}
+
+#[test]
+fn standby_without_agent_stays_synchronous_while_it_confirms_commits() {
+    for (is_confirming, expected) in [(true, ""), (false, "detach b")] {
+        let mut snapshot = observe(&Setup { servers: 2, ..USUAL }.snapshot(), &[UP, HostLost]);
+        let sender = json!({ "name": "b", "state": "streaming", "sync": "quorum", "is_confirming": is_confirming });
+        let data = &mut sample_mut(&mut snapshot, "a").data;
+        (data["role"], data["system"], data["timeline"]) = (json!("primary"), json!("1"), json!(1));
+        data["standbys"] = json!([sender]);
+
+        assert_eq!(needed_repairs(&snapshot).join(", "), expected, "confirming: {is_confirming}");
+    }
+}
+
+/// The group file may name the wrong primary, and a start would promote it beside the real one.
+#[test]
+fn primary_that_was_only_seen_as_standby_is_not_started() {
+    for was_primary in [true, false] {
+        let mut snapshot = observe(&Setup { servers: 2, ..USUAL }.snapshot(), &[Down, UP]);
+        status_mut(&mut snapshot, "a").status.role = ReplicationRole::Standby;
+        if !was_primary {
+            let as_standby = sample_mut(&mut snapshot, "b").clone();
+            *sample_mut(&mut snapshot, "a") = as_standby;
+        }
+
+        assert_eq!(needed_repairs(&snapshot).iter().any(|repair| repair == "start a"), was_primary);
+    }
+}
+
 #[test]
 fn standby_whose_agent_has_just_connected_stays_attached() {
     for (connected_for, expected) in [(1, false), (100, true)] {

@@ -230,6 +230,22 @@ fn abort_before_role_transfer_undoes_steps_in_reverse_order() {
 }
 
 #[test]
+fn failed_undo_halts_abort_until_operator_retries() {
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![action_step("2", &["h2"])]]);
+    fixture.report(&run, "1@h1#1", Changed);
+    fixture.report(&run, "2@h2#1", Failed);
+    fixture.abort(&run);
+    fixture.report(&run, "1/undo@h1#1", Failed);
+    assert_eq!(fixture.phase(&run), "abort halted");
+
+    assert_eq!(fixture.retry(&run, None, None), ProposalResult::Done);
+    assert_eq!(fixture.orders(), "1/undo@h1#2");
+    fixture.report(&run, "1/undo@h1#2", Changed);
+    assert_eq!(fixture.phase(&run), "rolled back");
+}
+
+#[test]
 fn abandoned_undo_is_not_reported_as_rolled_back() {
     let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![

@@ -1,6 +1,9 @@
 //! Tests that a failed sequence holds up no other step, and that unfinished steps are owed after the role transfer.
 
-use baton_engine::command::{AutomaticFailoverAction, LogCommand};
+use baton_engine::{
+    command::{AutomaticFailoverAction, LogCommand},
+    state::{Arbitration, OpenRunClass, RepairTarget},
+};
 use baton_model::{
     ids::{RunId, StepId},
     outcome::TaskOutcome::{Changed, Failed, Unknown},
@@ -280,4 +283,41 @@ fn aborted_step_holds_back_only_its_own_sequence() {
     fixture.abort(&run);
     assert!(fixture.run_to_completion());
     assert_eq!(retriable(&fixture), ["4"]);
+}
+
+fn start_operators_catch_up(fixture: &mut EngineFixture) -> RunId {
+    let stages = fixture.state.groups[&group()].owed.as_ref().expect("steps are owed").stages.clone();
+    let plan = ExecutionPlan { runbook: name("catch-up"), new: None, stages, ..fixture.plan(Vec::new()) };
+    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+    started(fixture.propose(start))
+}
+
+#[test]
+fn aborted_step_waits_for_operator_despite_repairs() {
+    let mut fixture = EngineFixture::new();
+    let definition = with_repairs(definition(&["db1", "db2"]));
+    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    let run = fixture.start(vec![vec![transfer("1", false)], vec![action_step("2", &["h2"])]]);
+
+    fixture.abort(&run);
+    assert!(fixture.run_to_completion());
+    assert_eq!(owed(&fixture), "2@h2");
+    assert!(retriable(&fixture).is_empty());
+
+    let catch_up = start_operators_catch_up(&mut fixture);
+    fixture.report(&catch_up, "2@h2#1", Changed);
+    assert_eq!(owed(&fixture), "");
+}
+
+#[test]
+fn halted_catch_up_of_operator_gives_way_to_repairs() {
+    let (mut fixture, _) = move_with_failed_dns_at(10, true);
+    let catch_up = start_operators_catch_up(&mut fixture);
+    fixture.report(&catch_up, "2@h2#1", Failed);
+    assert_eq!(fixture.phase(&catch_up), "halted");
+    fixture.advance_clock(10);
+
+    let repair = RepairTarget { name: name("routine"), member: name("db2") };
+    assert_eq!(fixture.state.open_run_class(&group()), Some(OpenRunClass::Repair));
+    assert_eq!(fixture.state.arbitrate_repair(&group(), &repair, fixture.now), Some(Arbitration::Preempt));
 }

@@ -1,9 +1,13 @@
 //! Tests the order of a site move, and what a failure or an abort does to the other groups.
 
-use baton_engine::command::{GroupDefinition, LogCommand, ProposalResult, SiteMoveAction, SiteMoveRun, SiteMoveStart};
+use baton_engine::{
+    command::{GroupDefinition, LogCommand, ProposalResult, SiteMoveAction, SiteMoveRun, SiteMoveStart},
+    state::{DrillFailback, DrillRun},
+};
 use baton_model::{
     outcome::TaskOutcome::{self, *},
     plan::{ExecutionPlan, PlanStep, RunbookKind, StepFailurePolicy},
+    time::TimeSpan,
 };
 
 use crate::fixture::{EngineFixture, action_step, code, definition, name, transfer, undoable};
@@ -55,6 +59,28 @@ impl Site {
 
     fn switchover() -> Self {
         Self::started(false, StepFailurePolicy::Halt)
+    }
+
+    fn scheduled(is_drill: bool) -> Self {
+        let mut site = Self::new();
+        let mut start = site.request(StepFailurePolicy::Halt);
+        let failback = DrillFailback { runbook: name("move"), stay: TimeSpan::from_secs(60) };
+        for run in &mut start.runs {
+            run.drill = is_drill.then(|| DrillRun { back: Some(failback.clone()) });
+        }
+
+        let at = site.0.now.plus(TimeSpan::from_secs(3600));
+        assert_eq!(code(&site.0.propose(LogCommand::BookSiteMove { at, start, inputs: [].into() })), "done");
+        site
+    }
+
+    fn count_scheduled_runs(&self) -> usize {
+        self.0.state.groups.values().filter(|group| group.booking.is_some()).count()
+    }
+
+    /// A switchover of only the unrelated group.
+    fn plan_mail_switchover(&self) -> Box<ExecutionPlan> {
+        Box::new(ExecutionPlan { group: name("mail"), ..self.0.plan(vec![vec![transfer("1", false)]]) })
     }
 
     /// Acts as the leader and the agents until nothing is due. The task named `failing` fails. Returns the tasks of
@@ -147,6 +173,20 @@ fn applications_continue_when_another_run_moves_their_database() {
 }
 
 #[test]
+fn site_failover_waits_for_database_that_moves_on_its_own() {
+    let mut site = Site::new();
+    let mut start = SiteMoveStart { forced: true, ..site.request(StepFailurePolicy::Halt) };
+    let SiteMoveRun { plan, digest, .. } = start.runs.remove(0);
+    site.0.propose(LogCommand::StartRun { digest, plan: Box::new(plan), acceptance: None, cause: None });
+    assert_eq!(code(&site.0.propose(LogCommand::StartSiteMove { start })), "started");
+
+    site.run_with_failure("db:stop");
+    assert_eq!(site.phases(), ["halted", "running", "running", "succeeded"]);
+    site.0.retry(&name("db-1"), None, None);
+    assert_eq!(site.run(), "db:stop db:start api:start web:start");
+}
+
+#[test]
 fn database_aborted_after_transfer_needs_an_override() {
     let mut site = Site::switchover();
     site.run_with_failure("db:start");
@@ -223,6 +263,35 @@ fn one_invalid_run_prevents_all_runs() {
         start.runs.iter_mut().for_each(|run| run.digest = run.plan.digest());
         assert!(matches!(site.0.propose(LogCommand::StartSiteMove { start }), ProposalResult::Refused { .. }));
         assert!(site.0.state.runs.is_empty());
+    }
+}
+
+#[test]
+fn manual_move_does_not_split_scheduled_site_drill() {
+    let mut site = Site::scheduled(true);
+    let plan = site.plan_mail_switchover();
+    site.0.propose(LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None });
+
+    assert_eq!(site.0.phase(&name("mail-1")), "succeeded");
+    assert_eq!(site.count_scheduled_runs(), GROUPS.len());
+}
+
+#[test]
+fn scheduled_site_move_blocks_other_scheduled_runs() {
+    for is_drill in [false, true] {
+        let mut site = Site::scheduled(is_drill);
+        let at = site.0.now.plus(TimeSpan::from_secs(7200));
+        let schedule = LogCommand::BookRun { at, inputs: [].into(), plan: site.plan_mail_switchover() };
+        assert_eq!(code(&site.0.propose(schedule)), "BTN-0352");
+    }
+}
+
+#[test]
+fn cancelling_one_group_cancels_scheduled_site_move() {
+    for is_drill in [false, true] {
+        let mut site = Site::scheduled(is_drill);
+        site.0.propose(LogCommand::Unbook { group: name("web") });
+        assert_eq!(site.count_scheduled_runs(), 0);
     }
 }
 

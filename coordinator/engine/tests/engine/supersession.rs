@@ -221,6 +221,46 @@ fn aborted_failover_owes_inherited_starts_also_after_next_move() {
     assert_eq!(owed(&fixture), "c3.1@h3");
 }
 
+/// Lets a failover supersede a switchover that has performed `step` on the shared host.
+fn supersede_after(step: PlanStep) -> (EngineFixture, RunId) {
+    let mut fixture = EngineFixture::new();
+    let steps = vec![step, acting("2", "h2", "exec.check"), transfer("3", false)];
+    let first = started(try_run(&mut fixture, RunbookKind::Planned, steps));
+    fixture.report(&first, "1@h3#1", Changed);
+    fixture.report(&first, "2@h2#1", Failed);
+
+    let failover = started(try_run(&mut fixture, RunbookKind::Forced, vec![transfer("1", false)]));
+    (fixture, failover)
+}
+
+fn owed_names(fixture: &EngineFixture) -> Vec<String> {
+    let steps = fixture.state.groups[&group()].owed.iter().flat_map(|owed| owed.steps());
+    steps.map(|step| step.name.clone()).collect()
+}
+
+#[test]
+fn failed_undo_of_superseded_run_stays_owed_across_moves() {
+    let (mut fixture, failover) = supersede_after(draining("1", "h3"));
+    fixture.report(&failover, "s2@h3#1", Failed);
+    assert!(fixture.run_to_completion());
+
+    let back = started(try_run(&mut fixture, RunbookKind::Forced, vec![transfer("1", false)]));
+    assert_eq!(owed_names(&fixture), [r#"Undo "step 1" of pom-1"#]);
+
+    let catch_up = started(fixture.retry(&back, None, None));
+    fixture.report(&catch_up, "r3.1@h3#1", Changed);
+    assert_eq!(owed(&fixture), "");
+}
+
+#[test]
+fn superseded_change_without_undo_is_owed_until_waived() {
+    let (mut fixture, failover) = supersede_after(acting("1", "h3", "exec.run"));
+    assert_eq!(owed_names(&fixture), [r#"Revert "step 1" of pom-1 on h3 by hand, if necessary"#]);
+
+    assert_eq!(code(&fixture.skip(&failover, None, None)), "done");
+    assert!(owed_names(&fixture).is_empty());
+}
+
 fn give_up(fixture: &mut EngineFixture, run: &RunId, task: &str) {
     let task = fixture.task(run, task);
     assert!(fixture.due().dispensable.contains(&task), "the leader waits for {task}");

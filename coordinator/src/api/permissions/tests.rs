@@ -27,7 +27,7 @@ use super::*;
 use crate::{
     api::{certificates::CertificatesApi, operator_service::OperatorService, views::tests::api},
     authorization::*,
-    fixtures::UNFENCED,
+    fixtures::{UNFENCED, read_one, with_failover},
 };
 
 type TestOperatorClient = OperatorClient<Channel>;
@@ -276,6 +276,126 @@ async fn drill_requires_permission_for_failback_runbook() {
         let result = api.authorize_act(&ChangeActor::Operator("shift".to_owned()), OperatorApiCall::Schedule, &request);
         assert_eq!(result.is_ok(), is_allowed, "{result:?}");
     }
+}
+
+const FAILOVER: &str =
+    "runbook: failover\nsteps:\n  - { on: old.database, service.stop: { name: db } }\n  - role.transfer: {}\n";
+const TEAM_ACCESS: &str = "access:
+  team: { role: admin, groups: [\"test-*\"] }
+  ci: { role: operator, groups: [\"test-*\"] }
+  shift: { role: operator, groups: [shop] }
+  guest: { role: viewer }
+";
+
+fn operator(name: &str) -> ChangeActor {
+    ChangeActor::Operator(name.to_owned())
+}
+
+/// Returns the error code of a refusal.
+fn refusal_code(result: Result<(), Status>) -> Option<String> {
+    result.err().map(|status| from_status(&status).expect("a fault").code)
+}
+
+/// Defines `shop`, then `test-shop` on the same hosts, and only then the access file.
+async fn api_with_shared_hosts(directory: &Path) -> OperatorApi {
+    let api = api(directory, UNFENCED).await;
+    let (group, definition) = read_one(&with_failover(&UNFENCED.replace("shop", "test-shop"), FAILOVER));
+    let access = baton_model::parse::parse_access("access.yaml", TEAM_ACCESS).expect("a valid access file");
+    for command in [
+        LogCommand::DefineGroup { group: group.name, definition, as_before: None },
+        LogCommand::DefineAccess { access },
+    ] {
+        api.proposer.propose_own("", command).await.expect("the definition is applied");
+    }
+    api
+}
+
+#[tokio::test]
+async fn shared_hosts_are_denied_only_to_restricted_operators() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let api = api_with_shared_hosts(directory.path()).await;
+
+    for (name, group, expected) in [
+        ("team", "test-shop", Some("BTN-0341")),
+        ("ci", "test-shop", Some("BTN-0341")),
+        ("ana", "test-shop", None),
+        ("shift", "shop", None),
+    ] {
+        let actor = operator(name);
+        let plan = PlanRequest { group: group.to_owned(), ..plan_request("failover") };
+        assert_eq!(refusal_code(api.authorize_start(&actor, &plan, false)).as_deref(), expected, "{name}");
+        assert_eq!(api.may_query_hosts(&actor, &plan), expected.is_none(), "{name}");
+
+        let act = |verb: &str| ActRequest { verb: verb.to_owned(), ..ActRequest::default() };
+        let schedule =
+            ActRequest { start: Some(StartRequest { plan: Some(plan), ..Default::default() }), ..act("book") };
+        let resume = ActRequest { group: group.to_owned(), guard: "resume".to_owned(), ..act("auto") };
+        let abort = ActRequest { run: format!("{group}-1"), ..act("abort") };
+        for request in [schedule, resume, abort] {
+            let result = api.authorize_act(&actor, api.call_of(&request), &request);
+            assert_eq!(refusal_code(result).as_deref(), expected, "{name}: {}", request.verb);
+        }
+    }
+}
+
+#[tokio::test]
+async fn status_warns_about_host_shared_with_restricted_admin() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let api = api_with_shared_hosts(directory.path()).await;
+
+    let status = api.status(&VisibleGroups::default()).await.expect("a status");
+    assert!(String::from_utf8_lossy(&status).contains("does not grant host db1 to team"));
+}
+
+#[tokio::test]
+async fn restricted_admin_can_only_reapply_or_remove_group_with_shared_hosts() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let api = api_with_shared_hosts(directory.path()).await;
+    let access = api.access().expect("an access file");
+    let apply = |prefix: &str| {
+        let file = format!("{prefix}{}", UNFENCED.replace("shop", "test-shop"));
+        let groups = [read_one(&with_failover(&file, FAILOVER))];
+        api.log
+            .with(|replica| host_access::check_apply(&replica.state, &access, "team", &groups))
+            .map(|fault| fault.code)
+    };
+
+    assert_eq!(apply(""), None);
+    assert_eq!(apply("description: edited\n").as_deref(), Some("BTN-0341"));
+    let remove = ActRequest { verb: "remove".to_owned(), group: "test-shop".to_owned(), ..ActRequest::default() };
+    assert_eq!(refusal_code(api.authorize_act(&operator("team"), OperatorApiCall::Remove, &remove)), None);
+}
+
+#[test]
+fn host_of_restricted_admin_cannot_join_another_group() {
+    let access = baton_model::parse::parse_access("access.yaml", TEAM_ACCESS).expect("a valid access file");
+    let shop = [read_one(&with_failover(UNFENCED, FAILOVER))];
+    let mut state = baton_engine::state::ReplicatedState::default();
+    assert_eq!(host_access::check_apply(&state, &access, "ana", &shop), None);
+
+    let (group, stored) = crate::fixtures::stored(&UNFENCED.replace("shop", "test-shop"), FAILOVER);
+    state.groups.insert(group.name, stored);
+    let fault = host_access::check_apply(&state, &access, "ana", &shop).expect("a refusal");
+    assert_eq!(fault.code, "BTN-0342");
+    assert!(["db1", "group test-shop", "team"].iter().all(|text| fault.message.contains(text)), "{fault}");
+}
+
+#[tokio::test]
+async fn run_status_marks_commands_that_access_file_denies() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let api = api_with_shared_hosts(directory.path()).await;
+    let plan =
+        api.make_plan(&PlanRequest { group: "test-shop".to_owned(), ..plan_request("failover") }).expect("a plan");
+    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+    api.proposer.propose(operator("ana"), "", None, start).await.expect("the run starts");
+
+    let run: RunId = "test-shop-1".parse().expect("a run");
+    let abort_refusal = |name: &str| {
+        let view = api.truncated_run_view(&operator(name), &run, None).expect("a view");
+        view.words.into_iter().find(|command| command.verb == "abort").expect("an abort is offered").refused
+    };
+    assert!(abort_refusal("guest").is_some_and(|reason| reason.contains("viewer")));
+    assert_eq!(abort_refusal("ana"), None);
 }
 
 const PAGE_HEADER: &str = "\

@@ -648,6 +648,34 @@ fn repair_raises_alert_when_exhausted_or_failing_repeatedly() {
 }
 
 #[test]
+fn notification_of_lost_standby_names_event_response_and_action() {
+    let mut view = group(json!({ "repairs": rejoin_repair(json!({ "failures": 0 })) }));
+    view.members[1].standing = "detached".into();
+    let host = &mut view.members[1].hosts[0];
+    host.not_reached_by = std::mem::take(&mut host.reached_by);
+    let coordinator = json!({ "name": "c1", "address": "c1:7400", "leader": true });
+    let cluster = json!({ "leader": "c1", "term": 1, "generation": 1, "applied": 1, "members": [coordinator] });
+    let status = SystemStatusView::new(serde_json::from_value(cluster).expect("a valid cluster view"), vec![view]);
+
+    let alerts = NotifiedAlerts::of(&status).alerts;
+    let message = &alerts.iter().find(|alert| alert.key == "shop/member/b").expect("an alert").says;
+    let event = "no coordinator can reach the standby b";
+    assert_eq!(*message, format!("{event}. Baton: will rejoin b once reachable. Action: bring back b, and its agent"));
+    assert_eq!(without_response(message), event);
+}
+
+#[test]
+fn database_problem_of_primary_raises_alert() {
+    let mut view = group(json!({}));
+    let problems = ["database shop needs the library own"];
+    let status = json!({ "sample": "replication", "host": "db1", "role": "primary", "state": "unknown", "database_problems": problems });
+    view.members[0].replication = serde_json::from_value(status).expect("a valid status");
+
+    let (_, messages) = alert_summary(&view);
+    assert!(messages.contains("on db1, database shop needs the library own"), "{messages}");
+}
+
+#[test]
 fn detached_member_alert_suggests_rejoin_only_if_no_repair_will() {
     for (diverged, failures, text, command) in [
         (json!([]), 0, "a repair will rejoin it", "baton status shop"),

@@ -48,12 +48,6 @@ const EDIT: &str = r#"  - name: Point the application at it
     unreachable: skip
     file.replace: { path: "${vars.files}/app.conf", find: "${old.database.name}", with: "${new.database.name}" }
 "#;
-const RESTORE: &str = r#"  - name: Restore the dump
-    on: TARGET
-    unreachable: skip
-    overwrites_data: true
-    exec.run: { argv: [/bin/sh, -c, 'echo restored > "$0"', "${vars.files}/data"], repeatable: true }
-"#;
 
 fn runbook(name: &str, head: &str, steps: &[&str]) -> String {
     format!("runbook: {name}\n{head}steps:\n{}", steps.concat())
@@ -183,40 +177,6 @@ fn host_skipped_by_run_raises_alert_until_its_steps_are_executed() {
     world.wait_for_end(&world.start_run(&["run", "shop", "catch-up"]), "succeeded");
     assert_eq!(world.read("app.conf"), "host = db2\n");
     assert_eq!(alert(&world.json(&["status", "shop"]), "shop/skipped"), None);
-}
-
-#[test]
-fn catching_up_on_skipped_destructive_step_requires_accepting_data_loss() {
-    let restore = RESTORE.replace("TARGET", "host:db2\n    saved_to: yesterday's backup");
-    let mut world = start_installation("", &[("restore", &runbook("restore", "", &[&restore]))]);
-    world.cluster.kill_agent("db2");
-    world.wait_for_end(&world.start_run(&["run", "shop", "restore"]), "succeeded");
-    world.write("data", "the only copy\n");
-    world.cluster.start_agent(&world.registry, "db2").expect("started");
-    world.wait_for_agents(&HOSTS);
-    wait_for_alert(&world, "shop/skipped");
-
-    let refused = world.baton(&["run", "shop", "catch-up", "--yes"]);
-    assert_eq!(world.read("data"), "the only copy\n");
-    refused.assert_refused("BTN-0170", &["--accept-data-loss=shop"]);
-    world.wait_for_end(&world.start_run(&["run", "shop", "catch-up", "--accept-data-loss=shop"]), "succeeded");
-    assert_eq!(world.read("data"), "restored\n");
-}
-
-#[test]
-fn overwriting_data_on_app_host_requires_backup_or_accepting_data_loss() {
-    let unsaved = runbook("unsaved", "", &[&RESTORE.replace("TARGET", "app")]);
-    let saved = runbook("saved", "", &[&RESTORE.replace("TARGET", "app\n    saved_to: /backup")]);
-    let world = start_installation("", &[("unsaved", &unsaved), ("saved", &saved)]);
-    world.write("data", "the only copy\n");
-    let refused = world.baton(&["run", "shop", "unsaved", "--yes"]);
-    assert_eq!(world.read("data"), "the only copy\n");
-    refused.assert_refused("BTN-0170", &["--accept-data-loss=shop"]);
-    world.wait_for_end(&world.start_run(&["run", "shop", "unsaved", "--accept-data-loss=shop"]), "succeeded");
-
-    let consequence = world.json(&["plan", "shop", "saved"])["consequence"].to_string();
-    assert!(consequence.contains("overwrites the data of host app1, which is saved first: /backup"), "{consequence}");
-    world.wait_for_end(&world.start_run(&["run", "shop", "saved"]), "succeeded");
 }
 
 #[test]

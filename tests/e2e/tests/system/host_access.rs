@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -14,7 +13,7 @@ use std::{
 use baton_model::time::Moment;
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::{ClusterRequest, operator_client::OperatorClient};
-use baton_system_tests::{TestInstallation, calls, eventually, procedure::gate, world::CommandOutput};
+use baton_system_tests::{TestInstallation, calls, eventually, world::CommandOutput};
 
 use crate::clocks::make_leader;
 
@@ -74,71 +73,6 @@ fn restricted_admin_cannot_use_hosts_of_other_groups() {
     assert_succeeds(run_as(&world, "team", &["run", "test-shop", "work", "--yes"]));
     let unlisted = group_file(&world, "test-new", "unused1");
     run_as(&world, "team", &["apply", &unlisted]).assert_refused("BTN-0341", &["unused1", "does not list it"]);
-}
-
-#[test]
-fn host_controlled_by_restricted_admin_cannot_join_another_group() {
-    let world = TestInstallation::start(&["db1"]);
-    set_access(&world, TEAM);
-    assert_succeeds(run_as(&world, "ana", &["apply", &group_file(&world, "test-shop", "db1")]));
-    let shop = group_file(&world, "shop", "db1");
-    run_as(&world, "ana", &["apply", &shop]).assert_refused("BTN-0342", &["db1", "group test-shop", "team"]);
-    assert_succeeds(run_as(&world, "ana", &["remove", "test-shop", "--yes"]));
-    assert_succeeds(run_as(&world, "ana", &["apply", &shop]));
-}
-
-#[test]
-fn hosts_shared_between_groups_are_denied_only_to_restricted_users() {
-    let world = TestInstallation::start(&["db1"]);
-    let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
-    assert_succeeds(run_as(&world, "ana", &["apply", &shop, &copy]));
-    set_access(&world, &format!("{TEAM}, shift: {{ role: operator, groups: [shop] }}"));
-    let plan = |identity| {
-        world.baton_as(identity, OperatorRole::Admin, &["plan", "test-shop", "work", "-o", "json"]).document()
-    };
-    assert_ne!(
-        plan("ana")["observations"],
-        plan("team")["observations"],
-        "hosts must not be queried for the restricted identity team"
-    );
-    let tomorrow = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 86_400;
-    let tomorrow = Moment(tomorrow * 1000).utc();
-    let run = ["run", "test-shop", "work", "--yes"];
-    let schedule = [&run[..], &["--at", tomorrow.trim_end_matches(" UTC")]].concat();
-    for identity in ["team", "ci"] {
-        for arguments in [&run[..], &schedule, &["auto", "resume", "test-shop"]] {
-            run_as(&world, identity, arguments).assert_refused("BTN-0341", &["db1"]);
-        }
-    }
-    assert!(!world.path("test-shop.ran").exists());
-    let status = world.baton(&["status"]).stdout;
-    assert!(status.contains("does not grant host db1 to team"), "{status}");
-
-    assert_succeeds(run_as(&world, "team", &["apply", &copy]));
-    assert_succeeds(run_as(&world, "shift", &["run", "shop", "work", "--yes"]));
-    assert_succeeds(run_as(&world, "ana", &run));
-    fs::write(&copy, format!("description: edited\n{}", world.read("test-shop.yaml"))).expect("written");
-    run_as(&world, "team", &["apply", &copy]).assert_refused("BTN-0341", &["db1"]);
-    assert_succeeds(run_as(&world, "team", &["remove", "test-shop", "--yes"]));
-}
-
-#[test]
-fn abort_is_refused_when_access_file_denies_it() {
-    let world = TestInstallation::start(&["db1"]);
-    let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
-    world.write("test-shop-work.yaml", &format!("runbook: work\nsteps:\n  - name: Wait\n    {}", gate("app", "wait")));
-    assert_succeeds(run_as(&world, "ana", &["apply", &shop, &copy]));
-    set_access(&world, &format!("{TEAM}, guest: {{ role: viewer }}"));
-    let run = world.start_run(&["run", "test-shop", "work"]);
-    world.wait_for_gate("wait", 1);
-    let abort = |identity| {
-        world.baton_as(identity, OperatorRole::Admin, &["show", &run, "-o", "json"]).document()["words"][0].clone()
-    };
-    assert!(abort("guest")["refused"].as_str().is_some_and(|reason| reason.contains("viewer")), "{}", abort("guest"));
-    assert!(abort("ana")["verb"] == "abort" && abort("ana")["refused"].is_null(), "{}", abort("ana"));
-    run_as(&world, "team", &["abort", &run]).assert_refused("BTN-0341", &["db1"]);
-    world.release("wait");
-    world.wait_for_end(&run, "succeeded");
 }
 
 /// Runs can be scheduled only to the minute, so the test moves every clock ahead instead of waiting.

@@ -10,22 +10,6 @@ const COMPONENTS: &str =
 const NOTE: &str = "runbook: note\nsteps:\n  - on: app\n    file.line: { path: \"${vars.files}/notes\", line: x }\n";
 
 #[test]
-fn lease_shorter_than_leader_election_time_is_rejected() {
-    let world = TestInstallation::start(&HOSTS);
-    write(&world, &format!("{COMPONENTS}lease: 1s\n"), &[("note", NOTE)]);
-    let refused = world.baton(&["apply", &world.path("shop.yaml").display().to_string()]);
-    assert_eq!(refused.code, 5, "{refused:?}");
-    assert!(refused.stderr.contains("BTN-0187") && refused.stderr.contains("x 5/4 ="), "{refused:?}");
-    assert_eq!(world.json(&["status"])["groups"], serde_json::json!([]), "nothing is defined");
-    write(&world, &format!("{COMPONENTS}lease: 5s\n"), &[("note", NOTE)]);
-    world.apply("shop");
-    let status = world.json(&["status", "shop"]);
-    assert_eq!(status["lease"]["lasts"], "5s", "{status}");
-    let worker = &status["components"][0];
-    assert_eq!((&worker["component"], &worker["exclusive"]), (&"worker".into(), &true.into()), "{status}");
-}
-
-#[test]
 fn pausing_automatic_failover_requires_a_reason() {
     let world = TestInstallation::start(&HOSTS);
     define(&world, &[("note", NOTE)]);
@@ -65,19 +49,6 @@ fn enabling_automatic_failover_requires_fencing() {
     assert!(warnings.contains(&format!("automatic failover is on, but blocked: {reason}")), "{warnings}");
     let armed = world.baton(&["auto", "rearm", "shop", "-r", "looked into it"]);
     assert!(armed.code == 0 && armed.stdout.contains(reason), "{armed:?}");
-}
-
-#[test]
-fn marking_reachable_standby_as_lost_requires_override_flag() {
-    let world = TestInstallation::start(&HOSTS);
-    define(&world, &[("note", NOTE)]);
-    world.wait_for_agents(&HOSTS);
-    let lost = ["lost", "shop", "b", "--reason", "its disks are sold"];
-    let standing = || world.json(&["status", "shop"])["members"][1]["standing"].clone();
-    world.baton(&lost).assert_refused("BTN-0176", &["db2", "--anyway"]);
-    assert_eq!(standing(), "standby");
-    let output = world.baton(&[&lost[..], &["--anyway"]].concat());
-    assert_eq!((output.code, standing()), (0, "lost".into()), "{output:?}");
 }
 
 /// Regression test: the leader did not resend a task to a restarted agent, so the step waited until its timeout. The

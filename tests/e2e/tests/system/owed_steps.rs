@@ -3,7 +3,7 @@
 use baton_platform::identity::OperatorRole;
 use baton_system_tests::{
     CommandOutput, TestInstallation, eventually,
-    procedure::{HOSTS, define, gate, write},
+    procedure::{HOSTS, define, write},
 };
 
 const MOVE_WITH_HOOK: &str = r#"runbook: move
@@ -83,39 +83,4 @@ fn author_cannot_approve_own_step_in_later_runs() {
 
     expect(&world, "ben", 0, "approve shop-4");
     expect(&world, "ana", 0, "watch shop-1");
-}
-
-#[test]
-fn aborted_step_waits_for_operator_despite_repairs() {
-    let world = TestInstallation::start(&HOSTS);
-    let runbook = format!("runbook: move\nsteps:\n  - role.transfer: {{}}\n  - {}", gate("app", "replay"));
-    write(&world, REPAIRS, &[("move", &runbook), ("restart", RESTART)]);
-    world.apply("shop");
-    let run = world.start_run(&["run", "shop", "move"]);
-    world.wait_for_gate("replay", 1);
-
-    expect(&world, "ana", 0, "abort shop-1 --reason wrong");
-    world.wait_for_end(&run, "aborted");
-    world.release("replay");
-    assert_eq!(world.json(&["status", "shop"])["owed"]["is_retried"], false);
-    assert_eq!(world.effects("replay"), 0);
-
-    expect(&world, "ana", 0, "run shop catch-up --yes");
-    assert_eq!(world.effects("replay"), 1);
-}
-
-#[test]
-fn halted_catch_up_does_not_suspend_repairs() {
-    let world = TestInstallation::start(&HOSTS);
-    let repairs = REPAIRS.replace("'true'", r#"'test ! -e "$0"', "${vars.files}/broken""#).replace("1h }", "100ms }");
-    let restart =
-        RESTART.replace("exec.check", "exec.run").replace("'true'", r#"'rm -f "$0"', "${vars.files}/broken""#);
-    write(&world, &repairs, &[("move", MOVE_WITH_HOOK), ("restart", &restart)]);
-    world.apply("shop");
-    expect(&world, "ana", 3, "run shop move --to b --yes");
-    world.wait_for_end("shop-1", "aborted");
-    expect(&world, "ana", 3, "run shop catch-up --yes");
-
-    world.write("broken", "");
-    eventually("the repair", || (!world.path("broken").exists()).then_some(()).ok_or("still broken".to_owned()));
 }

@@ -5,7 +5,6 @@ use baton_platform::identity::OperatorRole;
 use baton_system_tests::{
     TestInstallation, eventually,
     procedure::{HOSTS, define, gate},
-    world::format_run,
 };
 
 /// A runbook step that fails until the file `good` exists, and counts how often it runs.
@@ -46,25 +45,6 @@ fn failed_step_can_be_retried_or_skipped() {
         task["summary"].as_str().expect("why").contains("operator: done by hand"),
         "the summary must name the operator and the reason: {view}"
     );
-}
-
-#[test]
-fn failed_undo_halts_abort_until_operator_retries() {
-    let world = TestInstallation::start(&HOSTS);
-    let undo = FLAKY.replace("tries", "undone");
-    let runbook = format!(
-        "runbook: work\nsteps:\n  - name: One\n    on: app\n    exec.run: {{ argv: [/bin/sh, -c, 'exit 0'] }}\n    undo: {{ {undo} }}\n  - name: Flaky\n    on: app\n    {FLAKY}\n"
-    );
-    define(&world, &[("work", &runbook)]);
-    assert_eq!(world.baton(&["run", "shop", "work", "--yes"]).code, 3);
-    let output = world.baton(&["abort", "shop-1", "--reason", "a test", "--watch"]);
-    assert_eq!(output.code, 3, "{output:?}");
-    let view = world.show("shop-1");
-    assert_eq!(view["phase"], "abort halted", "{}", format_run(&view));
-    world.write("good", "");
-    assert_eq!(world.baton(&["retry", "shop-1", "--watch"]).code, 1);
-    world.wait_for_end("shop-1", "rolled back");
-    assert_eq!((world.lines("tries"), world.lines("undone")), (1, 2));
 }
 
 #[test]

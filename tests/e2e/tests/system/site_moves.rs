@@ -2,7 +2,6 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use baton_platform::identity::OperatorRole;
 use baton_system_tests::{TestInstallation, code_blocks::read_code_blocks, world::CommandOutput};
 
 const HOW_TO: &str = "how-to/site-move.md";
@@ -100,18 +99,6 @@ fn repeated_site_command_moves_remaining_groups() {
 }
 
 #[test]
-fn site_failover_follows_database_that_is_already_failing_over() {
-    let world = start();
-    edit(&world, "orders-forced.yaml", "steps:\n", "steps:\n  - confirm: Continue?\n");
-    world.apply("orders");
-    expect(&world, 3, "failover orders --yes --accept-data-loss=orders");
-    expect(&world, 0, "failover --from east --to west --yes --accept-data-loss=east --detach");
-    expect(&world, 0, "confirm orders-1 -r test --watch");
-    expect(&world, 0, "watch site/east-1");
-    assert!(effects(&world).ends_with("orders.start web.start@db2"), "{}", effects(&world));
-}
-
-#[test]
 fn paused_site_move_can_be_stepped_and_aborted() {
     let world = start();
     let failure = world.write("web.stop.fails", "");
@@ -160,36 +147,6 @@ fn site_options_select_groups_runbooks_and_members() {
 }
 
 #[test]
-fn application_is_not_stopped_while_database_host_is_down() {
-    let world = start();
-    edit(&world, "orders.yaml", "db1", "db3");
-    world.apply("orders");
-    expect(&world, 5, "plan --from east --to west switchover");
-    expect(&world, 5, SWITCHOVER).assert_refused("BTN-0272", &["db3, which is not connected"]);
-    assert_eq!(effects(&world), "");
-}
-
-#[test]
-fn site_move_respects_permissions_of_each_group() {
-    let world = start();
-    world.write(
-        "access.yaml",
-        "access: { team: { role: operator, groups: [mail] }, ci: { role: operator, runbooks: [force] } }\n",
-    );
-    world.apply("access");
-    let run_as =
-        |name, command: &str| world.baton_as(name, OperatorRole::Operator, &Vec::from_iter(command.split(' ')));
-    run_as("ci", SWITCHOVER).assert_refused("BTN-0272", &["does not grant runbook switchover"]);
-    let plan = run_as("team", "plan --from east --to west switchover").stdout;
-    assert!(plan.contains("hides from you") && !plan.contains("orders"), "{plan}");
-    world.write("orders.stop.fails", "");
-    expect(&world, 3, SWITCHOVER);
-    run_as("team", "abort site/east-1 -r test").assert_refused("BTN-0224", &[]);
-    let shown = run_as("team", "show site/east-1").stdout;
-    assert!(shown.contains("mail-1") && !shown.contains("orders"), "{shown}");
-}
-
-#[test]
 fn invalid_dependencies_are_refused_with_file_and_line() {
     let world = start();
     let refuses = |file: &str, expected: [&str; 2]| {
@@ -219,28 +176,6 @@ fn invalid_dependencies_are_refused_with_file_and_line() {
     }
     world.apply("web");
     assert!(expect(&world, 0, "plan web switchover -o json").stdout.contains(r#""/db/host": "127.0.0.1""#));
-}
-
-#[test]
-fn site_move_refuses_unknown_site_with_file_and_line() {
-    let world = start();
-    for expansion in ["", "let: {}"] {
-        for (site, written, line) in [("east", "eats", 4), ("east", "dc-1", 4), ("west", "wset", 5)] {
-            let file = write_group(&world, "mail", expansion);
-            edit(&world, "mail.yaml", &format!("site: {site}"), &format!("site: {written}"));
-            expect(&world, 0, &format!("apply {file}"));
-            let refused = world.baton(&Vec::from_iter(SWITCHOVER.split(' ')));
-            let expected = [format!("mail.yaml:{line}:"), format!("unknown site \"{written}\"")];
-            assert!(
-                refused.code != 0
-                    && expected.iter().all(|text| format!("{}{}", refused.stdout, refused.stderr).contains(text)),
-                "{refused:?}"
-            );
-        }
-    }
-    assert_eq!(primaries(&world), ["e"; 3]);
-    expect(&world, 0, &format!("{SWITCHOVER} --except mail"));
-    assert_eq!(primaries(&world), ["w", "w", "e"]);
 }
 
 const DRILLS: &str = "windows: { noon: { from: '12:00', to: '12:01', time_zone: UTC } }\n\
@@ -343,27 +278,6 @@ fn drill_that_halts_or_skips_a_failure_is_no_pass() {
     expect(&world, 0, "skip web-1 -r test --watch");
     let evidence = expect(&world, 0, "report --evidence web").stdout;
     assert!(evidence.contains("web-1 did not succeed") && evidence.contains("a promotion of w"), "{evidence}");
-}
-
-#[test]
-fn manual_move_does_not_split_scheduled_site_drill() {
-    let world = start();
-    expect(&world, 0, "drill start --from east --to west -r audit --yes --at 2099-01-01T02:00");
-    expect(&world, 0, "switchover web --yes");
-    assert_eq!(world.json(&["schedule", "list"]).as_array().map(Vec::len), Some(3));
-}
-
-#[test]
-fn cancelling_one_group_cancels_scheduled_site_move() {
-    let world = start();
-    for command in [SWITCHOVER, "drill start --from east --to west --reason audit --yes"] {
-        expect(&world, 0, &format!("{command} --at 2099-01-01T02:00"));
-        assert_eq!(world.json(&["schedule", "list"]).as_array().map(Vec::len), Some(3));
-        expect(&world, 5, "switchover mail --yes --at 2099-01-01T03:00");
-        expect(&world, 0, "schedule cancel web");
-        assert_eq!(world.json(&["schedule", "list"]), serde_json::json!([]));
-    }
-    assert_eq!(effects(&world), "");
 }
 
 mod long {

@@ -147,25 +147,3 @@ fn failover_restores_file_of_superseded_run() {
     assert_eq!(std::fs::read_to_string(world.path("proxy.conf")).expect("the file"), "open\n");
     assert!(!alerts(&world).contains("shop-1"), "{}", alerts(&world));
 }
-
-#[test]
-fn failed_undo_of_superseded_run_outlasts_further_moves() {
-    let undo = r#"exec.run: { argv: [/bin/sh, -c, 'cat "$0/fixed" >> "$0/opened"', "${vars.files}"] }"#;
-    let world = supersede_after(&format!("{}, undo: {{ {undo} }}", record("closed")));
-    let back = world.baton(&["failover", "shop", "--to", "a", "--accept-data-loss=shop", "--yes", "--reason", "again"]);
-    assert_eq!(back.code, 0, "{}", back.stderr);
-    assert!(alerts(&world).contains(r#"Undo \"Close the shop\" of shop-1"#), "{}", alerts(&world));
-
-    world.write("fixed", "done\n");
-    assert_eq!(world.baton(&["run", "shop", "catch-up", "--yes"]).code, 0);
-    assert_eq!(world.lines("opened"), 1);
-    assert!(!alerts(&world).contains("shop-1"), "{}", alerts(&world));
-}
-
-#[test]
-fn superseded_change_without_undo_is_alert_until_waived() {
-    let world = supersede_after(&record("closed"));
-    assert!(alerts(&world).contains(r#"Revert \"Close the shop\" of shop-1 on app1"#), "{}", alerts(&world));
-    assert_eq!(world.baton(&["skip", "shop-2", "--reason", "opened by hand"]).code, 0);
-    assert!(!alerts(&world).contains("shop-1"), "{}", alerts(&world));
-}

@@ -212,6 +212,33 @@ fn new_definition_is_doubted_across_restart_until_host_confirms_it() {
 }
 
 #[test]
+fn only_shared_probe_of_idle_standby_counts_as_passed_there() {
+    // The role, whether the component is primary-only, whether a task is running, and the expected result.
+    for case @ (part, exclusive, is_task_running, expected) in [
+        (HostRole::Standby, false, false, true),
+        (HostRole::Standby, false, true, false),
+        (HostRole::Standby, true, false, false),
+        (HostRole::Primary, false, false, false),
+    ] {
+        let mut state = state(RoleAssignment { components: vec![watched(exclusive)], ..assignment(part, 1) }, 0);
+        state.record_passed(&key(), &watched(exclusive), is_task_running);
+        assert_eq!(state.evidence(&key()).history.passed_as_standby, expected, "{case:?}");
+    }
+}
+
+#[test]
+fn pass_as_standby_is_forgotten_after_task_that_stops_something() {
+    for (action, expected) in [("service.start", true), ("service.stop", false)] {
+        let standby = RoleAssignment { components: vec![watched(false)], ..assignment(HostRole::Standby, 1) };
+        let mut state = state(standby, 0);
+        state.record_passed(&key(), &watched(false), false);
+
+        state.record_task(&key().0, &StopAction { action: action.to_owned(), params: serde_json::json!({}) });
+        assert_eq!(state.evidence(&key()).history.passed_as_standby, expected, "{action}");
+    }
+}
+
+#[test]
 fn host_is_quiet_only_if_seen_stopped_after_promotion() {
     let mut state = state(fenced_by_standbys(HostRole::Yielding), 0);
     state.set_promoting([key().0].into());

@@ -306,6 +306,21 @@ fn operator_skips_unfenced_primary_only_after_vouching() {
 }
 
 #[test]
+fn failover_past_lost_unfenced_primary_continues_only_after_vouching() {
+    let steps = format!("{FAILOVER}  - {{ on: new.db, service.start: {{ name: db }} }}\n");
+    let mut fixture = RunFixture::start(&format!("{GROUP}stateless: true\n"), &steps);
+    let check = |fixture: &RunFixture, was_lost: bool| {
+        check_passed_primary(&fixture.state, &fixture.run, |_, _| was_lost).map_err(|fault| fault.code.to_string())
+    };
+
+    assert_eq!(check(&fixture, false), Ok(()));
+    assert_eq!(check(&fixture, true), Err(btn::OLD_PRIMARY_UNFENCED.to_string()));
+    fixture.finish_task("2", "db2", baton_model::outcome::TaskOutcome::Refused);
+    vouch(&mut fixture);
+    assert_eq!(check(&fixture, true), Ok(()));
+}
+
+#[test]
 fn skipping_step_that_keeps_data_needs_consent() {
     let wait = "on: new.db, wait.until: { argv: [/bin/caught-up] }";
     let dump = "on: 'host:db2', exec.run: { argv: [/bin/dump] }";
@@ -434,6 +449,38 @@ fn overwriting_the_primary_or_by_undeclared_action_needs_consent() {
     assert_eq!(USUAL.outcome("", &format!("steps:\n  - {{ on: old.db, {restore} }}\n")), "acceptance");
     assert_eq!(USUAL.outcome("", &format!("steps:\n  - {{ on: 'host:db2', {restore} }}\n")), "starts");
     assert_eq!(writable.outcome("", &format!("steps:\n  - {{ on: 'host:db2', {restore} }}\n")), "acceptance");
+}
+
+#[test]
+fn overwriting_shared_host_needs_backup_or_consent() {
+    let restore = |keys: &str| {
+        format!("steps:\n  - {{ on: tools, overwrites_data: true, {keys}exec.run: {{ argv: [/bin/restore] }} }}\n")
+    };
+    let saved = restore("saved_to: /backup, ");
+
+    assert_eq!(USUAL.outcome("", &restore("")), "acceptance");
+    assert_eq!(USUAL.outcome("", &saved), "starts");
+    let summary = baton_planner::summary::summarize(&crate::fixtures::planned(GROUP, &saved).1);
+    assert!(summary.contains("overwrites the data of host admin, which is saved first: /backup"), "{summary}");
+}
+
+#[test]
+fn catching_up_on_skipped_overwrite_needs_consent_despite_backup() {
+    let restore = "on: 'host:db2', unreachable: skip, overwrites_data: true, saved_to: /backup, exec.run: { argv: [/bin/restore] }";
+    let mut fixture = RunFixture::start(GROUP, &format!("steps:\n  - {{ {restore} }}\n"));
+    let step = fixture.run().current_steps().remove(0);
+    let task = TaskId { run: fixture.run.clone(), step, host: "db2".parse().unwrap(), attempt: 1 };
+    fixture
+        .apply_command("ana", LogCommand::SkipUnreachable { task, evidence: "no session".to_owned(), at_rest: true });
+
+    let group = &fixture.state.groups[&fixture.run.group];
+    let definition = definitions::group_of(group).unwrap();
+    let request = crate::fixtures::snapshot_of(group.clone()).request(&CATCH_UP.parse().unwrap(), None);
+    let planning_state = definitions::planning_state(&fixture.state, group);
+    let plan = baton_planner::catch_up::plan(&definition, None, &group.skipped, &planning_state, &request).unwrap();
+
+    let decision = USUAL.observe(&definition).decide(&fixture.state, &plan, RunTrigger::Operator);
+    assert_eq!(decision.data_at_risk, ["step 1 overwrites b, whose data may have changed since the step was skipped"]);
 }
 
 #[test]

@@ -87,37 +87,6 @@ mod long {
     }
 
     #[test]
-    fn forecast_names_hook_that_ends_automatic_failovers() {
-        let hooks =
-            "hooks: { fence: [{ name: Power off, on: new.database, exec.run: { argv: [/bin/sh, -c, 'exit 1'] } }] }";
-        with_group(&HealingOptions { overrides: hooks.to_owned(), ..HealingOptions::pair() }, |group| {
-            group.power_off(0)?;
-            poll_until(RECOVERY_TIMEOUT, "advice", || {
-                let forecast = group.status()?["forecast"][1].clone();
-                ensure!(forecast["command"].is_string() && forecast.to_string().contains("Power off"), "{forecast}");
-                Ok(())
-            })
-        });
-    }
-
-    #[test]
-    fn forecast_command_promotes_last_standby_whose_sample_fails() {
-        with_group(&HealingOptions::bare_pair(), |group| {
-            group.power_off(0)?;
-            group.clients.accept_loss_of(0)?;
-            group.servers[1].freeze();
-            group.wait_for_replication(1, "reason", "failed")?;
-
-            let forecast = group.status()?["forecast"][1].clone();
-            let command = fill_command(forecast["command"].as_str().with_context(|| forecast.to_string())?, NAME)?;
-            group.servers[1].thaw();
-            group.command(&Vec::from_iter(command.iter().map(String::as_str).chain(["--yes"])))?;
-            ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
-            Ok(())
-        });
-    }
-
-    #[test]
     fn failover_goes_on_after_crash_during_promotion() {
         with_group(&HealingOptions::pair(), |group| {
             group.command(&["auto", "pause", NAME])?;

@@ -46,7 +46,6 @@ fn wait_for_advice(group: &HealingGroup, text: &str, prefix: &str) -> Result<Str
 mod long {
     use std::{env, panic, sync::Mutex, thread, time::Instant};
 
-    use anyhow::bail;
     use baton_system_tests::seed;
     use rand::{SeedableRng as _, rngs::StdRng};
 
@@ -98,32 +97,6 @@ mod long {
         println!("{cases} cases: {} failed, {pessimistic} needlessly pessimistic", failed.len());
         assert!(failed.is_empty(), "these seeds failed: {failed:?}");
         assert!(pessimistic as u64 <= cases.div_ceil(CASES_PER_PESSIMISTIC), "too many forecasts were pessimistic");
-    }
-
-    fn check_forecast_matches_event(case: &Case, group: &mut HealingGroup) -> Result<()> {
-        let forecast = case.prepare(group)?;
-        match compare(case, &forecast, group).with_context(|| forecast.to_string())? {
-            Comparison::Matched { .. } => Ok(()),
-            Comparison::Pessimistic(event) => bail!("{event}: {forecast}"),
-        }
-    }
-
-    fn restart_beside_paused_standby(replication: Replication, automation: Automation) {
-        let degradation = Degradation::ReplayPaused(1);
-        let case = Case { automation, degradation, ..healthy_case(&["east"; 2], replication, "server") };
-        with_group(&case.options(), |group| check_forecast_matches_event(&case, group));
-    }
-
-    #[test]
-    fn forecast_of_restart_names_paused_synchronous_standby() {
-        restart_beside_paused_standby(Replication::Synchronous, Automation::On);
-    }
-
-    #[test]
-    fn forecast_of_restart_names_paused_standby_only_below_minimum() {
-        for (min, automation) in [0, 1].into_iter().flat_map(|min| [(min, Automation::On), (min, Automation::Paused)]) {
-            restart_beside_paused_standby(Replication::SelfHealing { count: 1, min, fencing: "standbys" }, automation);
-        }
     }
 
     #[test]

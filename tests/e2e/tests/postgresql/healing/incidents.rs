@@ -29,7 +29,9 @@ mod long {
         })
     }
 
-    fn check_lost_host(host: usize, event: &'static str) {
+    #[test]
+    fn lost_primary_sends_one_notification_and_its_resolution() {
+        let event = "a1 failed; automatic failover to a2";
         with_group(&HealingOptions::pair(), |group| {
             let (received, address) = (ReceivedMessages::default(), network::address(OUTSIDE));
             let port = webhook_server(address, received.clone(), Arc::new(AtomicBool::new(true)));
@@ -42,17 +44,17 @@ mod long {
             let heard = || received.lock().expect("the mutex is not poisoned").clone();
 
             // The host also runs a coordinator.
-            group.power_off(host)?;
+            group.power_off(0)?;
             group.wait_for_writer()?;
             wait_for_summary(group, &["serving from", "not protected", event, "once reachable", "needed soon"])?;
             poll_until(TIMEOUT, "a long absence", || {
                 let status = group.status()?;
-                let since = status["members"][host]["since"].as_u64().context("it is not detached")?;
+                let since = status["members"][0]["since"].as_u64().context("it is not detached")?;
                 ensure!(status["now"].as_u64() > Some(since + ABSENCE_MS));
                 Ok(())
             })?;
 
-            group.boot(host)?;
+            group.boot(0)?;
             group.wait_until_healthy()?;
             wait_for_summary(group, &[", protected"])?;
             poll_until(TIMEOUT, "the resolution", || {
@@ -65,16 +67,6 @@ mod long {
             ensure!(says(1, event) && !says(1, "Action"), "{all:#?}");
             Ok(())
         });
-    }
-
-    #[test]
-    fn lost_primary_sends_one_notification_and_its_resolution() {
-        check_lost_host(0, "a1 failed; automatic failover to a2");
-    }
-
-    #[test]
-    fn lost_standby_sends_one_notification_and_its_resolution() {
-        check_lost_host(1, "no coordinator can reach the standby a2");
     }
 
     #[test]

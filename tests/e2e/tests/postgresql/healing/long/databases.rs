@@ -1,11 +1,11 @@
-//! A standby whose host cannot run a database is not ready, but is still better than an outage.
+//! A standby whose host cannot run a database is not ready for a switchover.
 
 use std::fs;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use baton_lab::postgresql::NAME;
 
-use crate::healing::fixture::{HealingGroup, HealingOptions, NO_RESTART, with_group};
+use crate::healing::fixture::{HealingGroup, HealingOptions, with_group};
 
 const MISSING: &str = "database postgres needs the library own, which is not installed";
 
@@ -62,24 +62,5 @@ fn library_without_its_dependency_is_not_ready() {
 
         group.expect_no_harm(|group| expect_no_switchover(group))?;
         group.wait_for_replication(1, "reason", "own, which cannot be loaded without lib?.so.6")
-    });
-}
-
-#[test]
-fn failover_prefers_a_standby_with_the_library_but_takes_any() {
-    with_group(&HealingOptions::with_overrides(NO_RESTART), |group| {
-        install_library(group, 2)?;
-        use_library(group)?;
-        // The switchover may stay halted at its check. The failover must not take over its target.
-        group.run("switchover", &["--to", "a2"]).err().context("the role has moved")?;
-        group.wait_for_replication(1, "reason", MISSING)?;
-        group.servers[0].kill()?;
-        ensure!(group.wait_for_writer()? == 2, "a3 is not the primary");
-
-        group.wait_until_healthy()?;
-        group.command(&["drain", NAME, "a1", "--yes"])?;
-        group.servers[2].kill()?;
-        ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
-        group.wait_for_output("status", &format!("on pg2, {MISSING}"))
     });
 }
