@@ -36,7 +36,7 @@ mod stop;
 mod sync_slots;
 mod synchronous;
 #[cfg(all(test, unix))]
-mod test_server;
+mod test_support;
 
 pub use client_gate::ClientGate;
 pub use commit_check::{CommitTester, TestCommit};

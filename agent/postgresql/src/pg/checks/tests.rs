@@ -11,7 +11,7 @@ use baton_test_kit::repository;
 use serde_json::{Value, json};
 
 use super::{CheckMethod::Find, *};
-use crate::pg::test_server::RunningServer;
+use crate::pg::test_support::RunningServer;
 
 const PAGE: &str = "docs/reference/checks.md";
 

@@ -9,7 +9,7 @@ use baton_model::{
 };
 use serde_json::json;
 
-use crate::pg::test_server::RunningServer;
+use crate::pg::test_support::RunningServer;
 
 /// The first two block a login, before and after its authentication. The others block queries.
 const CATALOGS: [&str; 4] = ["pg_authid", "pg_db_role_setting", "pg_class", "pg_tablespace"];

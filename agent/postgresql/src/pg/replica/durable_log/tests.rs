@@ -3,7 +3,7 @@
 use baton_model::database::CommitEvidence;
 
 use super::*;
-use crate::pg::test_server::RunningServer;
+use crate::pg::test_support::RunningServer;
 
 fn standby() -> RunningServer {
     let server = RunningServer::start();
