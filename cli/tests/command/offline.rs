@@ -28,6 +28,22 @@ fn check_warns_about_stop_that_apply_would_refuse() {
 }
 
 #[test]
+fn check_command_rejects_probe_with_invalid_expression() {
+    let directory = files(RUNBOOK);
+    let connection = "connection: { host: 127.0.0.1, database: shop, user: baton }";
+    for probe in [
+        format!("sql: {{ {connection}, sql: select 1 as one, expect: 'rows[0].one = 1' }}"),
+        format!("sql: {{ {connection}, sql: select 1 as one, expect: 'row.one == 1' }}"),
+        "command: { argv: [/bin/true], stopped: \"output = '${host.name}'\" }".to_owned(),
+    ] {
+        let component = format!("components: {{ db: {{ on: database, probe: {{ {probe} }} }} }}\n");
+        std::fs::write(directory.path().join("pom.yaml"), format!("{GROUP}{component}")).unwrap();
+        let refused = run(directory.path(), &["check", "pom.yaml"]).expect(2).stdout;
+        assert!(refused.contains("pom.yaml:"), "{probe}: {refused}");
+    }
+}
+
+#[test]
 fn check_command_reports_error_locations_in_referenced_runbooks() {
     let directory = files(RUNBOOK);
     let good = run(directory.path(), &["check", "pom.yaml"]).expect(0);
@@ -271,6 +287,13 @@ fn blank_reason_is_rejected_where_reason_is_required() {
             "{args:?}: {output}"
         );
     }
+}
+
+#[test]
+fn pausing_automatic_failover_requires_a_reason() {
+    let directory = tempfile::tempdir().unwrap();
+    let output = run(directory.path(), &["auto", "pause", "pom"]).expect(2).stderr;
+    assert!(output.contains("--reason"), "{output}");
 }
 
 /// Without special handling, clap would treat `--at` as a typo and suggest `--accept-data-loss`.

@@ -135,3 +135,18 @@ fn operator_is_prompted_again_when_data_loss_estimate_increases() {
     let script = leader.state.lock().unwrap();
     assert_eq!((script.plans.len(), script.starts.len()), (2, 1));
 }
+
+/// The command stays in the test's process group, as it would in a script's.
+#[test]
+fn drill_does_not_prompt_in_script_with_terminal() {
+    let env = CliTestEnv::new();
+    let act_response = Some(serde_json::json!({ "done": true }));
+    let leader = MockCoordinator::start(&env, MockCoordinatorState { act_response, ..MockCoordinatorState::default() });
+
+    let (code, output) = run_on_terminal(&env, &leader, &["drill", "start", "pom", "--reason", "audit"], &[]);
+
+    assert_eq!(code, 0, "{output}");
+    let script = leader.state.lock().unwrap();
+    assert_eq!(script.acts.len(), 1);
+    assert!(!script.queries.iter().any(|query| query == "group pom"), "only the prompt needs the group's status");
+}

@@ -119,6 +119,21 @@ fn revocation_with_same_id_is_idempotent() {
 }
 
 #[test]
+fn superseded_revocation_cannot_be_repeated() {
+    let mut fixture = EngineFixture::new();
+    let revoke = |id: &str| LogCommand::Revoke {
+        identity: "agent/db1".to_owned(),
+        id: Some(id.to_owned()),
+        replaced_until: None,
+    };
+
+    let results = ["0000000a", "0000000b", "0000000a"].map(|id| fixture.propose(revoke(id)));
+
+    assert_eq!(results.each_ref().map(code), ["done", "done", "BTN-0345"]);
+    assert_eq!(fixture.state.revocation_ids["agent/db1"], "0000000b");
+}
+
+#[test]
 fn revocation_cutoff_is_the_later_of_now_and_the_last_replacement() {
     let mut fixture = EngineFixture::new();
     let (past, future) = (fixture.now, fixture.now.plus(TimeSpan::from_secs(600)));

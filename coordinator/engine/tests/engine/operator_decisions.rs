@@ -48,6 +48,33 @@ fn skip_requires_step_name_when_several_steps_block_run() {
 }
 
 #[test]
+fn refused_command_on_halted_run_says_what_is_needed() {
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![action_step("2", &["h1"])]]);
+    fixture.report(&run, "1@h1#1", Failed);
+
+    let resume = LogCommand::ResumeRun { run: run.clone() };
+    let skip = LogCommand::SkipTasks { run: run.clone(), target: EngineFixture::target(None, None) };
+    let retry = LogCommand::RetryTasks { run: run.clone(), target: EngineFixture::target(Some("2"), None) };
+    for (command, expected, text) in
+        [(resume, "BTN-0123", "baton retry pom-1"), (skip, "BTN-0122", "--reason"), (retry, "BTN-0119", "1 on h1")]
+    {
+        let result = fixture.propose_as(operator("anna"), "", None, command);
+        assert!(code(&result) == expected && format!("{result:?}").contains(text), "{result:?}");
+    }
+}
+
+#[test]
+fn succeeded_run_cannot_be_retried() {
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    fixture.report(&run, "1@h1#1", Changed);
+
+    let result = fixture.retry(&run, None, None);
+    assert!(matches!(&result, ProposalResult::Refused { fault } if fault.message.contains("succeeded")), "{result:?}");
+}
+
+#[test]
 fn skip_command_does_not_skip_task_that_will_retry_automatically() {
     let mut fixture = EngineFixture::new();
     let mut retrying = action_step("1", &["h1"]);

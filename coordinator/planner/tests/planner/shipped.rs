@@ -90,6 +90,21 @@ fn promote_before_any_failover_is_refused_by_the_product() {
 }
 
 #[test]
+fn rejoin_is_planned_without_an_earlier_failover() {
+    let (group, runbook) = appliances("provider").expand("rejoin");
+    let inputs = BTreeMap::from([("member".to_owned(), "b".to_owned())]);
+    let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
+    let state = GroupPlanningState {
+        primary: "a".parse().expect("a name"),
+        member_statuses: BTreeMap::new(),
+        facts: BTreeMap::new(),
+        ..group_state()
+    };
+    let message = describe_result(plan(&group, &runbook, &state, &request));
+    assert!(message.starts_with("planned: "), "{message}");
+}
+
+#[test]
 fn promote_runs_before_stop_hook_before_stopping_dtservice() {
     let hook = "\nhooks: { before_stop: [{ name: Drain, on: old.appliance, service.stop: { name: proxy } }] }\nvars:\n";
     for (kind, inputs) in [("provider", &[][..]), ("tenant", &[("provider", "sp-a")])] {

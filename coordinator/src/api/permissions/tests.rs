@@ -30,6 +30,8 @@ use crate::{
     fixtures::{UNFENCED, read_one, with_failover},
 };
 
+mod refusals;
+
 type TestOperatorClient = OperatorClient<Channel>;
 
 /// The access file for these tests. Operators who are not listed in it get the default permissions.

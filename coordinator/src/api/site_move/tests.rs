@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use baton_engine::command::AutomaticFailoverAction;
 use baton_planner::expand::{ExpansionFileSources, NEWEST_LEVEL, expand_group};
-use baton_proto::v1::ShownPlan;
+use baton_proto::{act::DrillAction, v1::ShownPlan};
 
 use super::*;
 use crate::{
@@ -138,6 +139,45 @@ async fn previewed_site_move_is_scheduled_for_every_group() {
         let scheduled = api.schedule_site_move(&operator("ana"), &plan, &request).await.expect("the move is scheduled");
         assert_eq!(serde_json::from_slice::<Vec<serde_json::Value>>(&scheduled).expect("a list").len(), 3);
     }
+}
+
+#[tokio::test]
+async fn drill_is_refused_while_dependent_has_scheduled_run() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let api = api_with_sites(directory.path(), &HOSTS).await;
+    let drills = "windows: { noon: { from: '12:00', to: '12:01', time_zone: UTC } }\n\
+                  drills: { every: 90d, window: noon, stay: 1s }\n";
+    define(&api, "orders.yaml", &format!("{}{drills}", group_file("orders"))).await;
+    let at = api.proposer.now().plus(TimeSpan::from_secs(3600));
+    let request = PlanRequest {
+        group: "web".to_owned(),
+        runbook: "switchover".to_owned(),
+        at_unix_ms: at.0,
+        ..PlanRequest::default()
+    };
+    let plan = Box::new(api.make_plan(&request).expect("a plan"));
+    let schedule = LogCommand::BookRun { at, inputs: Default::default(), plan };
+    api.proposer.propose(operator("ana"), "", None, schedule).await.expect("the run is scheduled");
+
+    let drill = api.drill_command(&operator("ana"), "", "orders", DrillAction::Start { shown: None }).await;
+
+    let refused = drill.expect_err("web could not move back");
+    assert!(refused.message().contains("web already has a scheduled run"), "{refused}");
+}
+
+#[tokio::test]
+async fn paused_automatic_failover_blocks_site_drill() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let api = api_with_sites(directory.path(), &HOSTS).await;
+    let pause =
+        LogCommand::SetAutomatic { group: "mail".parse().expect("a name"), word: AutomaticFailoverAction::Pause };
+    api.proposer.propose(operator("ana"), "work", None, pause).await.expect("automatic failover is paused");
+
+    let drill = SitePlanRequest { drill_stay_ms: Some(1000), ..switchover() };
+    let preview = api.preview_site_move(&operator("ana"), &drill, false).await.expect("a preview");
+
+    let (_, fault) = preview.blocked.iter().find(|(name, _)| name.as_str() == "mail").expect("mail is blocked");
+    assert!(fault.message.contains("paused by ana: work"), "{fault}");
 }
 
 async fn api_with_access_file(directory: &Path) -> OperatorApi {

@@ -44,6 +44,16 @@ fn plan_warns_about_steps_certain_to_fail_after_role_transfer() {
 }
 
 #[test]
+fn plan_warns_that_unreachable_host_would_be_skipped() {
+    let (_, plan) = planned(&group_file(), STEPS);
+    let observed = ["3", "4"].map(|step| observed_task(step, "db2", None, Some("BTN-0140")));
+    assert_eq!(
+        crate::admission::plan_checks::warnings(&plan, &observed),
+        ["step 3 \"Start\" would fail now on db2 (BTN-0140)", "step 4 \"Tell\" would be skipped on db2 (BTN-0140)"]
+    );
+}
+
+#[test]
 fn plan_ignores_dry_run_failure_that_earlier_step_may_resolve() {
     let edit = "file.replace: { path: /etc/app/db.conf, find: a, with: b }";
     let query = "sql.query: { connection: { host: h, database: d, user: u }, sql: select 1 }";

@@ -221,8 +221,16 @@ fn assert_unaffected(InvalidAgentMessageFixture { mut world, run, .. }: InvalidA
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn invalid_agent_message_closes_session_and_reports_reason() {
+async fn invalid_messages_are_rejected_without_effect() {
     let fixture = tokio::task::block_in_place(set_up);
+    assert_invalid_requests_are_rejected(&fixture).await;
+    assert_invalid_messages_close_session(&fixture).await;
+    // This part is last, because the coordinator remembers the extreme values of its heartbeat.
+    assert_unsolicited_messages_are_ignored(&fixture).await;
+    tokio::task::block_in_place(|| assert_unaffected(fixture));
+}
+
+async fn assert_invalid_messages_close_session(fixture: &InvalidAgentMessageFixture) {
     let (world, leader) = (&fixture.world, fixture.world.cluster.leader().expect("a leader"));
     let target = ProcessUnderTest::Coordinator(leader);
     for (label, messages, expected) in rejected_messages() {
@@ -235,12 +243,9 @@ async fn invalid_agent_message_closes_session_and_reports_reason() {
         assert!(message.contains("BTN-0153") && message.contains(expected), "{label}: {message}");
         tokio::task::block_in_place(|| target.wait_for_log_line(world, log, &["BTN-0153", "db1", expected]));
     }
-    tokio::task::block_in_place(|| assert_unaffected(fixture));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn unsolicited_or_extreme_agent_messages_are_ignored() {
-    let fixture = tokio::task::block_in_place(set_up);
+async fn assert_unsolicited_messages_are_ignored(fixture: &InvalidAgentMessageFixture) {
     let (world, leader) = (&fixture.world, fixture.world.cluster.leader().expect("a leader"));
     let mut client = AgentSessionsClient::new(channel(&world.cluster, leader, &fixture.identity))
         .max_encoding_message_size(2 * TOO_LONG);
@@ -269,15 +274,12 @@ async fn unsolicited_or_extreme_agent_messages_are_ignored() {
     tokio::time::timeout(WAIT_TIMEOUT, answered).await.expect("the heartbeat is answered");
     let view = world.show(&fixture.run);
     assert!(!view.to_string().contains("forged"), "{view}");
-    // Close the session, then check that every coordinator is still running. This proves that no unreadable entry was
-    // written to the Raft log, because a coordinator would exit on reading one.
+    // Close the session. The caller checks that every coordinator is still running. This proves that no unreadable
+    // entry was written to the Raft log, because a coordinator would exit on reading one.
     drop((up, down));
-    tokio::task::block_in_place(|| assert_unaffected(fixture));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn invalid_http2_and_oversized_requests_are_rejected_without_effect() {
-    let fixture = tokio::task::block_in_place(set_up);
+async fn assert_invalid_requests_are_rejected(fixture: &InvalidAgentMessageFixture) {
     let (world, leader) = (&fixture.world, fixture.world.cluster.leader().expect("a leader"));
     let tls = ReloadableTlsIdentity::load(&fixture.identity).expect("an identity");
     let connector = MtlsConnector::new(std::sync::Arc::new(TcpDialer), tls, ConnectOptions::default());
@@ -299,7 +301,6 @@ async fn invalid_http2_and_oversized_requests_are_rejected_without_effect() {
     let status = world.json(&["status"]);
     assert_eq!(status["groups"].as_array().map(Vec::len), Some(1), "{status}");
     assert_eq!(json!(status["groups"][0]["revision"]), json!(1), "{status}");
-    tokio::task::block_in_place(|| assert_unaffected(fixture));
 }
 
 fn too_long() -> pb::ApplyRequest {

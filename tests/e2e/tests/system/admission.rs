@@ -155,20 +155,17 @@ fn failed_switchover_rolls_back_and_raises_alert() {
 }
 
 #[test]
-fn switchover_is_refused_when_dry_run_predicts_later_step_failure() {
-    let switchover = runbook("switchover", "", &[STOP, TRANSFER, START, EDIT]);
-    let world = start_installation("", &[("switchover", &switchover)]);
-    world.baton(&["switchover", "shop", "--yes"]).assert_refused("BTN-0818", &["app.conf", "--anyway"]);
-    assert!(world.path("db1.up").exists());
-}
-
-#[test]
 fn host_skipped_by_run_raises_alert_until_its_steps_are_executed() {
     let switchover = runbook("switchover", "", &[STOP, TRANSFER, START, EDIT]);
     let mut world = start_installation("", &[("switchover", &switchover)]);
+    // The dry run predicts that the last step would fail, because its file does not exist yet.
+    world.baton(&["switchover", "shop", "--yes"]).assert_refused("BTN-0818", &["app.conf", "--anyway"]);
+    assert!(world.path("db1.up").exists());
+
     world.write("app.conf", "host = db1\n");
     world.cluster.kill_agent("app1");
-    world.wait_for_end(&world.start_run(&["switchover", "shop"]), "succeeded");
+    let view = world.wait_for_end(&world.start_run(&["switchover", "shop"]), "succeeded");
+    assert!(view["steps"].to_string().contains("of 3 coordinators"), "the evidence for the skip: {view}");
     world.cluster.start_agent(&world.registry, "app1").expect("started");
     world.wait_for_agents(&HOSTS);
     assert_eq!(wait_for_alert(&world, "shop/skipped")["command"], "baton run shop catch-up");
@@ -272,30 +269,10 @@ fn invalid_policy_file_raises_alert_until_corrected() {
         assert!(world.cluster.signal_agent("db2", Signal::HUP));
         wait_for(&world, "status follows the reload", |status| is_reported(status) == is_refused);
     }
-}
 
-#[test]
-fn invalid_policy_drop_in_raises_alert_without_reload() {
-    let world = start_installation("", &[("stop", &runbook("stop", "", &[STOP]))]);
+    // An invalid drop-in is reported even without a reload.
     let directory = world.cluster.agent_directory("db2").join("policy.d");
     fs::create_dir_all(&directory).expect("created");
     fs::write(directory.join("site.toml"), "servics = []\n").expect("written");
     wait_for(&world, "an alert", |status| status["matters"].to_string().contains("the agent would not start again"));
-}
-
-#[test]
-fn check_command_rejects_probe_with_invalid_expression() {
-    let world = TestInstallation::start(&[]);
-    let connection = "connection: { host: 127.0.0.1, database: shop, user: baton }";
-    for probe in [
-        format!("sql: {{ {connection}, sql: select 1 as one, expect: 'rows[0].one = 1' }}"),
-        format!("sql: {{ {connection}, sql: select 1 as one, expect: 'row.one == 1' }}"),
-        "command: { argv: [/bin/true], stopped: \"output = '${host.name}'\" }".to_owned(),
-    ] {
-        let stop = runbook("stop", "", &[STOP]);
-        write(&world, &format!("components: {{ db: {{ on: database, probe: {{ {probe} }} }} }}\n"), &[("stop", &stop)]);
-        let checked = world.baton(&["check", &world.path("shop.yaml").display().to_string()]);
-        assert_eq!(checked.code, 2, "{probe}: {checked:?}");
-        assert!(format!("{checked:?}").contains("shop.yaml:"), "{checked:?}");
-    }
 }

@@ -30,23 +30,29 @@ fn coordinator_startup_error(world: &mut TestInstallation, number: usize) -> Str
     wait_for_failure_log(log, || cluster.coordinator_exit_status(number))
 }
 
+/// Each part restores the files that it has damaged, and restarts its process.
 #[test]
-fn agent_exits_with_error_on_invalid_journal_or_configuration() {
+fn process_with_invalid_files_refuses_to_start() {
     let mut world = TestInstallation::start(&["app1"]);
+    assert_agent_refuses_invalid_files(&mut world);
+    assert_coordinator_refuses_invalid_files(&mut world);
+}
+
+fn assert_agent_refuses_invalid_files(world: &mut TestInstallation) {
     let directory = world.cluster.agent_directory("app1");
     world.cluster.kill_agent("app1");
 
     let journal = directory.join("state/journal.redb");
     let good = fs::read(&journal).expect("a journal");
     fs::write(&journal, b"this is no journal").expect("written");
-    let output = agent_startup_error(&mut world, "app1");
+    let output = agent_startup_error(world, "app1");
     assert!(output.contains("BTN-0") && output.contains("journal.redb"), "{output}");
     fs::write(&journal, good).expect("written");
 
     let config = directory.join("agent.toml");
     let text = fs::read_to_string(&config).expect("a configuration");
     fs::write(&config, text.replace("coordinators =", "coordinator =")).expect("written");
-    let output = agent_startup_error(&mut world, "app1");
+    let output = agent_startup_error(world, "app1");
     assert!(
         output.contains("agent.toml") && output.contains("coordinators"),
         "the closest valid key must be suggested: {output}"
@@ -56,7 +62,7 @@ fn agent_exits_with_error_on_invalid_journal_or_configuration() {
     let policy = directory.join("policy.toml");
     let allowed = fs::read_to_string(&policy).expect("a policy");
     fs::write(&policy, "program = ['/bin/sh']\n").expect("written");
-    let output = agent_startup_error(&mut world, "app1");
+    let output = agent_startup_error(world, "app1");
     assert!(output.contains("BTN-0409") && output.contains("policy.toml") && output.contains("programs"), "{output}");
     fs::write(&policy, allowed).expect("written");
 
@@ -64,7 +70,7 @@ fn agent_exits_with_error_on_invalid_journal_or_configuration() {
     let operator = world.cluster.environment().into_iter().find(|(name, _)| name == "BATON_IDENTITY").expect("set").1;
     let identity = directory.join("identity").display().to_string();
     fs::write(&config, text.replace(&identity, &operator)).expect("written");
-    let output = agent_startup_error(&mut world, "app1");
+    let output = agent_startup_error(world, "app1");
     assert!(output.contains("not to an agent") && output.contains("baton://operator/operator"), "{output}");
     fs::write(&config, &text).expect("written");
 
@@ -77,9 +83,7 @@ fn agent_exits_with_error_on_invalid_journal_or_configuration() {
     assert!(!second.status.success() && output.contains("journal"), "{output}");
 }
 
-#[test]
-fn coordinator_exits_with_error_on_wrong_identity_or_configuration() {
-    let mut world = TestInstallation::start(&[]);
+fn assert_coordinator_refuses_invalid_files(world: &mut TestInstallation) {
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
     let (one, two) = ((leader + 1) % 3, (leader + 2) % 3);
     world.cluster.kill_coordinator(one);
@@ -95,7 +99,7 @@ fn coordinator_exits_with_error_on_wrong_identity_or_configuration() {
     let (others, operator) = (of(two), world.cluster.environment()[1].1.clone());
 
     fs::write(&config, text.replace(&mine, &others)).expect("written");
-    let output = coordinator_startup_error(&mut world, one);
+    let output = coordinator_startup_error(world, one);
     let (expected_name, actual_name) = (format!("named c{}", one + 1), format!("certificate is for c{}", two + 1));
     assert!(
         output.contains("BTN-0160") && output.contains(&expected_name) && output.contains(&actual_name),
@@ -103,18 +107,18 @@ fn coordinator_exits_with_error_on_wrong_identity_or_configuration() {
     );
 
     fs::write(&config, text.replace(&mine, &operator)).expect("written");
-    let output = coordinator_startup_error(&mut world, one);
+    let output = coordinator_startup_error(world, one);
     assert!(output.contains("BTN-0304") && output.contains("baton ca"), "{output}");
 
     fs::write(&config, text.replace("listen =", "lisen =")).expect("written");
-    let output = coordinator_startup_error(&mut world, one);
+    let output = coordinator_startup_error(world, one);
     assert!(output.contains("coordinator.toml") && output.contains("listen"), "{output}");
 
     // Start a coordinator with another coordinator's data directory. It must refuse to start, because the Raft votes
     // stored there belong to the other coordinator.
     let (number, other) = (format!("id = {}\n", one + 1), format!("id = {}\n", two + 1));
     fs::write(&config, text.replacen(&number, &other, 1).replace(&mine, &others)).expect("written");
-    let output = coordinator_startup_error(&mut world, one);
+    let output = coordinator_startup_error(world, one);
     assert!(output.contains("BTN-0") || output.contains("node"), "{output}");
     assert!(!output.contains("panicked"), "{output}");
 
@@ -123,7 +127,7 @@ fn coordinator_exits_with_error_on_wrong_identity_or_configuration() {
     fs::set_permissions(&data, fs::Permissions::from_mode(0o600)).expect("set");
     let good = fs::read(&data).expect("a log");
     fs::write(&data, b"this is no log").expect("written");
-    let output = coordinator_startup_error(&mut world, one);
+    let output = coordinator_startup_error(world, one);
     assert!(output.contains("log.redb") && !output.contains("panicked"), "{output}");
     fs::write(&data, good).expect("written");
 

@@ -18,9 +18,14 @@ fn work() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn grpc_services_reject_certificates_of_the_wrong_kind() {
-    let world = TestInstallation::start(&HOSTS);
+async fn certificate_of_wrong_kind_or_host_is_refused() {
+    let mut world = TestInstallation::start(&HOSTS);
     define(&world, &[("work", &work())]);
+    assert_services_reject_wrong_kind(&world).await;
+    assert_report_for_other_host_is_rejected(&mut world).await;
+}
+
+async fn assert_services_reject_wrong_kind(world: &TestInstallation) {
     let agent = world.cluster.agent_identity("app1");
     let admin = world.cluster.operator("operator", OperatorRole::Admin).expect("an identity");
     let coordinator = world.cluster.coordinator_directory(1).join("identity");
@@ -69,10 +74,7 @@ async fn grpc_services_reject_certificates_of_the_wrong_kind() {
     assert!(term.as_u64().is_some_and(|term| term > 0), "{term}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn agent_cannot_report_task_of_another_host() {
-    let mut world = TestInstallation::start(&HOSTS);
-    define(&world, &[("work", &work())]);
+async fn assert_report_for_other_host_is_rejected(world: &mut TestInstallation) {
     let run = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("work", 1);
     // A client with db1's certificate claims that app1's task has finished.

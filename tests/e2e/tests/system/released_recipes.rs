@@ -1,7 +1,6 @@
-//! Tests that the variables and commands of earlier releases keep their meaning with today's products.
+//! Tests that the variables of earlier releases keep their meaning with today's products.
 
 use baton_system_tests::{CommandOutput, TestInstallation};
-use baton_test_kit::repository;
 use serde_json::Value;
 
 const MARIADB: &str = "use: mariadb@1
@@ -38,12 +37,4 @@ fn ambiguous_variable_is_the_sites_unless_stored_as_setting() {
         assert!(plan.contains(&format!("\"port\":{port}")) && plan.contains("hook-6032"), "{group} lacks port {port}");
         assert!(applied.stderr.contains("product__port"), "{applied:?}");
     }
-}
-
-#[test]
-fn horizon_rejoin_is_planned_without_an_earlier_failover() {
-    let world = TestInstallation::start(&[]);
-    world.write("horizon.yaml", &repository::read("deploy/products/horizon-daas/1/example-provider.yaml"));
-    world.apply("horizon");
-    assert_eq!(plan(&world, "desktone-provider rejoin -i member=b")["runbook"], "rejoin");
 }

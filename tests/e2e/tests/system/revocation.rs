@@ -183,13 +183,6 @@ fn revoked_host_and_coordinator_rejoin_with_new_certificates() {
 }
 
 #[test]
-fn revoking_with_an_outdated_revocation_id_is_rejected() {
-    let world = TestInstallation::start(&["db1"]);
-    let [first, _] = [(); 2].map(|()| revoke(&world, "operator/eva"));
-    world.baton(&["revoke", "operator/eva", "--id", &first, "--reason", "again"]).assert_refused("BTN-0345", &[&first]);
-}
-
-#[test]
 fn repeating_revocation_after_restoring_backup_keeps_reissued_certificate_valid() {
     let mut world = TestInstallation::start(&["db1"]);
     let backup = world.path("backup.baton").display().to_string();

@@ -194,22 +194,6 @@ fn wait_for_failback(world: &TestInstallation) {
 }
 
 #[test]
-fn drill_does_not_prompt_in_script_with_terminal() {
-    let world = start();
-    write_group(&world, "orders", DRILLS);
-    world.apply("orders");
-    let drill = format!("{:?} drill start orders -r audit\n", world.cluster.command(&[]).get_program());
-    let script = world.write("drill.sh", &drill);
-
-    let terminal = format!("echo no | script -qec 'sh {}' /dev/null", script.display());
-    let output =
-        Command::new("sh").args(["-c", &terminal]).envs(world.cluster.environment()).output().expect("sh runs");
-
-    let shown = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && shown.contains("the drill is starting"), "{shown}");
-}
-
-#[test]
 fn drill_of_database_moves_its_dependents_there_and_back() {
     let world = start();
     write_group(&world, "orders", DRILLS);
@@ -257,25 +241,13 @@ fn site_rehearsal_without_copies_is_only_a_dry_run() {
 }
 
 #[test]
-fn drill_is_refused_if_it_could_not_move_back() {
-    let world = start();
-    write_group(&world, "orders", DRILLS);
-    world.apply("orders");
-    expect(&world, 0, "switchover web --yes --at 2099-01-01T02:00");
-    assert!(expect(&world, 5, "drill start orders -r audit").stderr.contains("web already has a scheduled run"));
-    expect(&world, 0, "schedule cancel web");
-    expect(&world, 0, "auto pause mail -r work");
-    let refused = expect(&world, 5, "drill start --from east --to west -r audit --yes");
-    assert!(format!("{refused:?}").contains("paused"), "{refused:?}");
-    assert_eq!(primaries(&world), ["e"; 3]);
-}
-
-#[test]
 fn drill_that_halts_or_skips_a_failure_is_no_pass() {
     let world = start();
     world.write("web.start.fails", "");
     expect(&world, 3, "drill start --from east --to west --except mail --stay 1h -r audit --yes");
     expect(&world, 0, "skip web-1 -r test --watch");
+    let view = world.show("web-1");
+    assert!(view["steps"].to_string().contains("operator: test"), "the author and reason of the skip: {view}");
     let evidence = expect(&world, 0, "report --evidence web").stdout;
     assert!(evidence.contains("web-1 did not succeed") && evidence.contains("a promotion of w"), "{evidence}");
 }
