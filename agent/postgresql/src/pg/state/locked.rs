@@ -108,12 +108,12 @@ async fn read_primary(
     state.wal = Some(flushed.0);
     state.commits_stalled = true;
     // No standby can be added to the synchronous ones while the lock lasts.
-    state.cannot_commit = identify(status).map(|(postmaster, _)| {
+    state.warnings.extend(identify(status).map(|(postmaster, _)| {
         format!(
             "{LOCKED}, perhaps by a commit that waits for a standby. If that lasts, end the waiting sessions on its host, \
              which acknowledges none of their commits: pkill -P {postmaster} -f 'waiting for [0-9A-F]+/'"
         )
-    });
+    }));
     state.newest_subscription = newest_subscription;
     state.standbys = senders.iter().map(|sender| describe_sender(sender, &senders, flushed)).collect();
     Ok(ServerReplication::Primary { flushed, senders })
