@@ -48,7 +48,7 @@ fn skip_requires_step_name_when_several_steps_block_run() {
 }
 
 #[test]
-fn refused_command_on_halted_run_says_what_is_needed() {
+fn refused_command_on_halted_run_names_its_remedy() {
     let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![action_step("2", &["h1"])]]);
     fixture.report(&run, "1@h1#1", Failed);

@@ -1,4 +1,4 @@
-//! Tests that clients find the leader through any coordinator, and are told when there is none.
+//! Tests that clients find the leader through any coordinator, and get an error if there is none.
 
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT, eventually,
