@@ -164,6 +164,10 @@ impl<'a> ConditionInputs<'a> {
 
     /// No repair helps a server that commits, so the standbys' logins are not checked.
     fn has_failed(&self, member: &MemberName) -> bool {
+        if *member == self.group.primary && self.is_primary_locked() {
+            return false;
+        }
+
         let server =
             self.group.primary_database_host().filter(|_| self.is_reachable(&self.group.primary) == Some(true));
         let evidence =
@@ -218,6 +222,13 @@ impl<'a> ConditionInputs<'a> {
         let is_sampled_up = self.replication.get(primary).is_none_or(|own| own.status.role == ReplicationRole::Primary);
         let has_its_data = !self.group.replication.is_primary_outdated;
         is_sampled_up && has_its_data && self.is_reachable(primary) == Some(true) && !self.has_failed(primary)
+    }
+
+    /// Whether a commit on the primary waits for a standby while a catalog is locked. That can block the probes' logins,
+    /// and only the release of the commit helps.
+    fn is_primary_locked(&self) -> bool {
+        let is_blocked = self.replication.get(&self.group.primary).is_some_and(|own| own.blocked_commits.is_some());
+        is_blocked && self.primary_sample().and_then(PgServerState::parse).is_some_and(|state| state.is_catalog_locked)
     }
 
     /// Unknown while the primary is down, because every standby then stops replicating.

@@ -30,6 +30,21 @@ fn standby_without_agent_stays_synchronous_while_it_confirms_commits() {
     }
 }
 
+#[test]
+fn lost_standby_is_detached_although_a_catalog_lock_fails_the_probes() {
+    for is_catalog_locked in [true, false] {
+        let mut snapshot = observe(&Setup { servers: 2, ..USUAL }.snapshot(), &[Down, HostLost]);
+        let primary = status_mut(&mut snapshot, "a");
+        primary.status.role = ReplicationRole::Primary;
+        primary.blocked_commits = Some("b is lost".to_owned());
+        let data = &mut sample_mut(&mut snapshot, "a").data;
+        (data["role"], data["system"], data["timeline"]) = (json!("primary"), json!("1"), json!(1));
+        data["is_catalog_locked"] = json!(is_catalog_locked);
+
+        assert_eq!(needs_detach(&snapshot), is_catalog_locked);
+    }
+}
+
 /// The group file may name the wrong primary, and a start would promote it beside the real one.
 #[test]
 fn primary_that_was_only_seen_as_standby_is_not_started() {

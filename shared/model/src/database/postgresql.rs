@@ -390,7 +390,11 @@ fn blocked_commits(primary: &PgServerState) -> Option<String> {
             "synchronous_standby_names is '{setting}', and {connected} of {required} required standbys are streaming"
         )
     });
-    missing.or_else(|| primary.commits_stalled.then(|| "no synchronous standby has confirmed them for 10 s".to_owned()))
+    let stall = match primary.is_catalog_locked {
+        true => "no synchronous standby confirms them, and a system catalog is locked",
+        false => "no synchronous standby has confirmed them for 10 s",
+    };
+    missing.or_else(|| primary.commits_stalled.then(|| stall.to_owned()))
 }
 
 fn unprotected_commits(primary: &PgServerState) -> Option<UnprotectedCommits> {

@@ -62,7 +62,7 @@ impl PgFollowContext<'_> {
                 progress.observe(process.pid, &process.command_line(), Instant::now());
             }
 
-            if status.is_starting() && progress.lacks_wal() {
+            if (status.is_starting() || status.is_locked) && progress.lacks_wal() {
                 *lacks_wal = true;
                 progress = RecoveryProgress::default();
                 stop_standby(self.server, self.context).await?;

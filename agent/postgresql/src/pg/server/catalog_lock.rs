@@ -21,6 +21,16 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// By data directory.
 static WAITING_LOGINS: Mutex<BTreeMap<PathBuf, ProcessInfo>> = Mutex::new(BTreeMap::new());
+/// By data directory.
+static STALLED_COMMITS: Mutex<BTreeMap<PathBuf, StalledCommit>> = Mutex::new(BTreeMap::new());
+
+/// A commit that no synchronous standby confirms.
+#[derive(Clone, Copy)]
+pub struct StalledCommit {
+    pid: i32,
+    pub lsn: Lsn,
+    pub since: Instant,
+}
 
 pub fn lock_fault(server: &LocalPgServer) -> Fault {
     let message = format!("{} cannot be queried, because a system catalog is locked", server.name);
@@ -59,16 +69,38 @@ pub(super) async fn wait_for_earlier_login(server: &LocalPgServer, context: &Act
     Ok(())
 }
 
-/// Returns the LSN of the latest commit that no synchronous standby confirms, without a query.
-pub async fn find_stalled_commit(server: &LocalPgServer, context: &ActionContext) -> Result<Option<Lsn>, Fault> {
+/// Finds a stalled commit without a query.
+pub async fn find_stalled_commit(
+    server: &LocalPgServer,
+    context: &ActionContext,
+) -> Result<Option<StalledCommit>, Fault> {
     let mut waiting = server.inspect(context.lookup_timeout()).await?.waiting_commits();
-    let until = Instant::now() + STALL_THRESHOLD;
-    while !waiting.is_empty() && Instant::now() < until {
+    let known = STALLED_COMMITS.lock().get(&server.data).copied();
+    if let Some(commit) = known.filter(|commit| waiting.contains(&(commit.pid, commit.lsn))) {
+        return Ok(Some(commit));
+    }
+
+    let since = Instant::now();
+    while !waiting.is_empty() && since.elapsed() < STALL_THRESHOLD {
         sleep(CHECK_INTERVAL).await;
         let current = server.inspect(context.lookup_timeout()).await?.waiting_commits();
         waiting.retain(|commit| current.contains(commit));
     }
-    Ok(waiting.into_iter().map(|(_, lsn)| lsn).max())
+    let stalled = waiting.into_iter().max_by_key(|(_, lsn)| *lsn).map(|(pid, lsn)| StalledCommit { pid, lsn, since });
+    STALLED_COMMITS.lock().extend(stalled.map(|commit| (server.data.clone(), commit)));
+    Ok(stalled)
+}
+
+/// Returns once a sample has found a lock after `started`.
+async fn wait_for_new_lock(location: &PgServer, context: &ActionContext, started: Instant) {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        // If the server cannot be found, the caller's work reports that.
+        let server = LocalPgServer::find(location, context.lookup_timeout()).await;
+        if server.is_ok_and(|server| server.catalog_locked_since() > Some(started)) {
+            break;
+        }
+    }
 }
 
 /// Runs `work`, and runs it again if a sample finds a catalog locked meanwhile. It must then use no queries.
@@ -77,20 +109,9 @@ pub async fn despite_catalog_lock<T, E, Work: Future<Output = Result<T, E>>>(
     context: &ActionContext,
     work: impl Fn() -> Work,
 ) -> Result<T, E> {
-    let started = Instant::now();
-    let lock = async {
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            // If the server cannot be found, `work` reports that.
-            let server = LocalPgServer::find(location, context.lookup_timeout()).await;
-            if server.is_ok_and(|server| server.catalog_locked_since() > Some(started)) {
-                break;
-            }
-        }
-    };
     tokio::select! {
         result = work() => return result,
-        () = lock => {}
+        () = wait_for_new_lock(location, context, Instant::now()) => {}
     }
     work().await
 }

@@ -187,7 +187,7 @@ const WAL_SENDERS_QUERY: &str =
     FROM pg_stat_replication ORDER BY 1, 2";
 
 /// PostgreSQL itself waits for `wal_sender_timeout`, which is a minute by default.
-const SENDER_STALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub const SENDER_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Enough for a round trip to a distant site.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);

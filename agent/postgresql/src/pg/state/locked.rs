@@ -19,7 +19,7 @@ use crate::{
             catalog_lock::{find_stalled_commit, lock_fault},
             conninfo::{conninfo_value, standby_name},
             program::read_configured_value,
-            state::{StandbyReplicationState, WalSenderState},
+            state::{SENDER_STALL_TIMEOUT, StandbyReplicationState, WalSenderState},
             wal_reader::find_wal_end,
         },
     },
@@ -63,6 +63,7 @@ pub(super) async fn read_vitals(
         name: Some(standby_name(&configured("primary_conninfo"), &configured("cluster_name"))),
         synchronous: configured("synchronous_standby_names"),
         synchronous_commit: Some(read_configured_value(server, "synchronous_commit", context).await?),
+        is_catalog_locked: true,
         not_checked: [("anything that needs a query".to_owned(), LOCKED.to_owned())].into(),
         ..read_control_state(server, &status)
     };
@@ -84,11 +85,11 @@ async fn read_primary(
     state: &mut PgServerState,
     context: &ActionContext,
 ) -> Result<ServerReplication, Fault> {
-    let awaited = find_stalled_commit(server, context).await?.ok_or_else(|| lock_fault(server))?;
-    let (flushed, senders, newest_subscription) = match last {
+    let commit = find_stalled_commit(server, context).await?.ok_or_else(|| lock_fault(server))?;
+    let (flushed, mut senders, newest_subscription) = match last {
         Some(LastSample {
             replication: ServerReplication::Primary { flushed, senders }, newest_subscription, ..
-        }) => (flushed.max(awaited), senders, newest_subscription),
+        }) => (flushed.max(commit.lsn), senders, newest_subscription),
         _ => {
             let assume = |name: String| WalSenderState {
                 name,
@@ -98,12 +99,17 @@ async fn read_primary(
             };
             // Any OID is possible, so an unchecked subscription is too.
             (
-                awaited,
+                commit.lsn,
                 parse_standby_names(&state.synchronous).standbys.into_iter().map(assume).collect(),
                 Some(u32::MAX.into()),
             )
         }
     };
+
+    // A standby whose WAL receiver hangs reports that it streams.
+    if commit.since.elapsed() >= SENDER_STALL_TIMEOUT {
+        senders.iter_mut().filter(|sender| sender.sync != "async").for_each(|sender| sender.is_stalled = true);
+    }
 
     state.wal = Some(flushed.0);
     state.commits_stalled = true;

@@ -46,6 +46,23 @@ async fn commit_that_locks_a_catalog_is_released() {
 }
 
 #[tokio::test]
+async fn standby_that_does_not_confirm_a_locking_commit_stops_counting() {
+    let running = RunningServer::start();
+    running.restart_with("synchronous_standby_names = 'ANY 1 (\"hung\")'");
+    let (server, _, session) = running.connect().await;
+    let commit =
+        tokio::spawn(async move { session.batch("BEGIN; CREATE TABLE public.t (); LOCK pg_class; COMMIT").await });
+    while server.inspect(STEP_TIMEOUT).await.expect("a status").waiting_commits().is_empty() {
+        assert!(!commit.is_finished());
+    }
+
+    let counts =
+        async || ReplicaState::from_result(&running.sample().await).expect("a state").downstreams.contains("hung");
+    assert!(counts().await);
+    tokio::time::timeout(STEP_TIMEOUT, async { while counts().await {} }).await.expect("the standby stops counting");
+}
+
+#[tokio::test]
 async fn samples_leave_only_one_login_waiting_for_a_lock() {
     let running = RunningServer::start();
     let (server, _, session) = running.connect().await;

@@ -73,6 +73,9 @@ pub struct PgServerState {
     /// Whether a commit has waited for a synchronous standby for many seconds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub commits_stalled: bool,
+    /// Whether a lock on a system catalog blocks logins or queries, so that this state was read from files and processes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_catalog_locked: bool,
     /// Whether a server that counts as down has processes, and accepts no connections yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_closed: bool,
