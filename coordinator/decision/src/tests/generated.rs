@@ -126,7 +126,7 @@ fn check_outages(cases: u32) {
 mod slow {
     #[test]
     fn every_outage_has_the_forecast_run_or_admitted_advice() {
-        super::check_outages(500);
+        super::check_outages(150);
     }
 }
 

@@ -59,11 +59,6 @@ fn validate_groups_and_runbooks(release: &RecordedRelease) {
 }
 
 #[test]
-fn groups_and_runbooks_of_newest_release_still_validate() {
-    validate_groups_and_runbooks(&RecordedRelease::newest());
-}
-
-#[test]
 fn configurations_and_identities_from_all_releases_still_load() {
     let programs = BatonBinaries::locate().expect("the programs are built");
     for release in RecordedRelease::recorded() {
@@ -113,6 +108,13 @@ fn configurations_and_identities_from_all_releases_still_load() {
 
 mod long {
     use super::*;
+
+    mod release {
+        #[test]
+        fn groups_and_runbooks_of_newest_release_still_validate() {
+            super::validate_groups_and_runbooks(&super::RecordedRelease::newest());
+        }
+    }
 
     #[test]
     fn groups_and_runbooks_of_earlier_releases_still_validate() {

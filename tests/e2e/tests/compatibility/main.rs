@@ -57,7 +57,7 @@ impl RecordedRelease {
         Self { directory: Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(name) }
     }
 
-    /// `tests/run` has time to replay only this release.
+    /// The release suite has time to replay only this release.
     pub fn newest() -> Self {
         Self::named("99d06aab")
     }

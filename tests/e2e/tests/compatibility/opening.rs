@@ -163,13 +163,15 @@ fn replay_on_recorded_data(release: &RecordedRelease) {
     assert_eq!(recorded.next(), None, "every recorded request must be replayed, in the recorded sequence");
 }
 
-#[test]
-fn current_binaries_run_on_data_of_newest_release() {
-    replay_on_recorded_data(&RecordedRelease::newest());
-}
-
 mod long {
     use super::*;
+
+    mod release {
+        #[test]
+        fn current_binaries_run_on_data_of_newest_release() {
+            super::replay_on_recorded_data(&super::RecordedRelease::newest());
+        }
+    }
 
     #[test]
     fn current_binaries_run_on_data_of_earlier_releases() {

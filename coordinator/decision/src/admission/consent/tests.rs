@@ -515,64 +515,62 @@ fn random_runbook() -> impl Strategy<Value = String> {
     })
 }
 
+/// Checks the products whose ids start with `prefix`. Returns how many runs start without consent.
+fn check_products(prefix: &str) -> usize {
+    let read_file = |_: &str| Err(String::new());
+    let (mut risky, mut planned, mut started) = (BTreeSet::new(), BTreeSet::new(), 0);
+
+    // A tenant's plans need its provider. Its runbooks are those of the provider.
+    let examples = products::examples().into_iter().filter(|(_, path)| !path.ends_with("example-tenant.yaml"));
+    let mut examples = Vec::from_iter(examples.map(|(id, path)| (id, repository::read(&path))));
+    // Data Mover's switchback starts only away from its home.
+    let (id, at_home) = examples.iter().find(|(id, _)| id.starts_with("teradata")).unwrap();
+    examples.push((id.clone(), at_home.replace("\nvars:\n", "\nvars:\n  home: secondary\n")));
+
+    for (id, example) in examples.into_iter().filter(|(id, _)| id.starts_with(prefix)) {
+        let sources = ExpansionFileSources {
+            read_file: &read_file,
+            built_in: &crate::tests::BUILT_IN_PRODUCTS,
+            level: NEWEST_LEVEL,
+            stored: &[],
+        };
+        let expansion = expand_group("example.yaml", &example, sources).unwrap().unwrap();
+        let group = stored_files(&expansion.files);
+
+        for name in group.0.runbooks.keys() {
+            let runbook = definitions::runbook_of(&group.1, group.0.name.as_str(), name).unwrap();
+            if runbook.kind != RunbookKind::Forced && runbook.all_steps().all(|step| step.overwrites_data.is_none()) {
+                continue;
+            }
+            let decided = situations().into_iter().filter_map(|own| Some((own, own.decide(&group, name)?)));
+            let decided = Vec::from_iter(decided);
+            risky.insert(format!("{id} {name}"));
+            planned.extend((!decided.is_empty()).then(|| format!("{id} {name}")));
+            for (situation, (plan, decision)) in decided {
+                situation.check(&group.0, &plan, &decision);
+                started += usize::from(decision.blockers.is_empty() && decision.data_at_risk.is_empty());
+            }
+        }
+    }
+    assert_eq!(planned, risky);
+    started
+}
+
+mod long {
+    #[test]
+    fn no_product_loses_data_without_proof_or_consent() {
+        let started = super::check_products("");
+        assert!(started > 100, "only {started} runs with a proof start");
+    }
+}
+
 mod slow {
     use super::*;
 
     #[test]
-    fn no_postgresql_product_loses_data_without_proof_or_consent() {
-        check_products(|id| id.starts_with("postgresql"));
-    }
-
-    #[test]
-    fn no_horizon_product_loses_data_without_proof_or_consent() {
-        check_products(|id| id.starts_with("horizon"));
-    }
-
-    #[test]
-    fn no_other_product_loses_data_without_proof_or_consent() {
-        check_products(|id| !id.starts_with("postgresql") && !id.starts_with("horizon"));
-    }
-
-    /// Plans thousands of runs, which is too slow for one test.
-    fn check_products(is_chosen: fn(&str) -> bool) {
-        let read_file = |_: &str| Err(String::new());
-        let (mut risky, mut planned, mut started) = (BTreeSet::new(), BTreeSet::new(), 0);
-
-        // A tenant's plans need its provider. Its runbooks are those of the provider.
-        let examples = products::examples().into_iter().filter(|(_, path)| !path.ends_with("example-tenant.yaml"));
-        let mut examples = Vec::from_iter(examples.map(|(id, path)| (id, repository::read(&path))));
-        // Data Mover's switchback starts only away from its home.
-        let (id, at_home) = examples.iter().find(|(id, _)| id.starts_with("teradata")).unwrap();
-        examples.push((id.clone(), at_home.replace("\nvars:\n", "\nvars:\n  home: secondary\n")));
-
-        for (id, example) in examples.into_iter().filter(|(id, _)| is_chosen(id)) {
-            let sources = ExpansionFileSources {
-                read_file: &read_file,
-                built_in: &crate::tests::BUILT_IN_PRODUCTS,
-                level: NEWEST_LEVEL,
-                stored: &[],
-            };
-            let expansion = expand_group("example.yaml", &example, sources).unwrap().unwrap();
-            let group = stored_files(&expansion.files);
-
-            for name in group.0.runbooks.keys() {
-                let runbook = definitions::runbook_of(&group.1, group.0.name.as_str(), name).unwrap();
-                if runbook.kind != RunbookKind::Forced && runbook.all_steps().all(|step| step.overwrites_data.is_none())
-                {
-                    continue;
-                }
-                let decided = situations().into_iter().filter_map(|own| Some((own, own.decide(&group, name)?)));
-                let decided = Vec::from_iter(decided);
-                risky.insert(format!("{id} {name}"));
-                planned.extend((!decided.is_empty()).then(|| format!("{id} {name}")));
-                for (situation, (plan, decision)) in decided {
-                    situation.check(&group.0, &plan, &decision);
-                    started += usize::from(decision.blockers.is_empty() && decision.data_at_risk.is_empty());
-                }
-            }
-        }
-        assert_eq!(planned, risky);
-        assert!(started > 0, "runs with a proof must start");
+    fn newest_postgresql_loses_no_data_without_proof_or_consent() {
+        let started = check_products("postgresql@3");
+        assert!(started > 10, "only {started} runs with a proof start");
     }
 
     proptest! {
