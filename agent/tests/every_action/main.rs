@@ -51,6 +51,7 @@ mod lab;
 mod agent;
 mod cycle;
 mod dns;
+mod dry_runs;
 mod fence;
 mod files;
 mod groups;

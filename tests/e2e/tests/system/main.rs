@@ -8,6 +8,7 @@ mod crashes;
 mod damage;
 mod dns_add_on;
 mod first_step;
+mod named_groups;
 mod grpcurl;
 mod handover;
 mod host_access;
