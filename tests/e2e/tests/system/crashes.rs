@@ -173,28 +173,17 @@ impl SwitchoverCrashTest<'_> {
     }
 }
 
-fn kill_at_each_point(points: &[CrashPointInRun]) {
+#[test]
+fn switchover_survives_full_cluster_crash_at_each_step() {
+    use CrashPointInRun::{AfterTransfer, Confirm, File, Program, Together, Transfer, Unreachable};
+
     let mut world = TestInstallation::start(&HOSTS);
     define(&world, &[("switchover", &runbook())]);
     world.write("list", "");
-    for (number, at) in points.iter().enumerate() {
+    for (number, at) in [Program, File, Confirm, Together, Transfer, AfterTransfer, Unreachable].into_iter().enumerate()
+    {
         let to = if number % 2 == 0 { "b" } else { "a" };
         let tag = format!("{at:?}");
-        SwitchoverCrashTest { world: &mut world, tag, at: *at, to }.run();
+        SwitchoverCrashTest { world: &mut world, tag, at, to }.run();
     }
-}
-
-const BEFORE_TRANSFER: &[CrashPointInRun] =
-    &[CrashPointInRun::Program, CrashPointInRun::File, CrashPointInRun::Confirm, CrashPointInRun::Together];
-const FROM_TRANSFER_ON: &[CrashPointInRun] =
-    &[CrashPointInRun::Transfer, CrashPointInRun::AfterTransfer, CrashPointInRun::Unreachable];
-
-#[test]
-fn switchover_survives_full_cluster_crash_before_role_transfer() {
-    kill_at_each_point(BEFORE_TRANSFER);
-}
-
-#[test]
-fn switchover_survives_full_cluster_crash_during_and_after_role_transfer() {
-    kill_at_each_point(FROM_TRANSFER_ON);
 }

@@ -15,7 +15,6 @@ mod host_access;
 mod identities;
 mod skipped_hosts;
 mod supersession;
-mod leases;
 mod loss;
 mod members;
 mod misuse;

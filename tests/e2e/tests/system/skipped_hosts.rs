@@ -1,12 +1,16 @@
 //! Tests that a step is not skipped while an unreachable host may still be executing it. This also applies if a
-//! previous leader sent the task to that host.
+//! previous leader sent the task to that host. The agent resumes the task when it restarts.
 
 use baton_system_tests::{
-    TestInstallation, WAIT_TIMEOUT,
+    TestInstallation, WAIT_TIMEOUT, eventually,
     procedure::{HOSTS, define, gate},
     world::format_run,
 };
 
+use crate::named_groups::define_group;
+
+const COMPONENTS: &str =
+    "components:\n  worker: { on: database, probe: { process: { program: baton-no-such-worker } }, exclusive: true }\n";
 const GHOSTS: &str = "group: ghosts
 primary: a
 members:
@@ -32,9 +36,14 @@ fn runbook() -> String {
 }
 
 #[test]
-fn new_leader_waits_for_task_dispatched_by_previous_leader() {
+fn dispatched_task_outlasts_crashes_of_leader_and_agent() {
     let mut world = TestInstallation::start(&HOSTS);
-    define(&world, &[("work", &runbook())]);
+    assert_new_leader_waits_for_task_of_previous_leader(&mut world);
+    assert_restarted_agent_resumes_task_of_halted_run(&mut world);
+}
+
+fn assert_new_leader_waits_for_task_of_previous_leader(world: &mut TestInstallation) {
+    define(world, &[("work", &runbook())]);
     world.write("nothing.yaml", NOTHING);
     world.write("ghosts.yaml", GHOSTS);
     world.apply("ghosts");
@@ -66,4 +75,28 @@ fn new_leader_waits_for_task_dispatched_by_previous_leader() {
     world.release("second");
     world.wait_for_end(&run, "succeeded");
     assert_eq!((world.effects("first"), world.effects("second")), (1, 1));
+
+    world.cluster.start_coordinator(&world.registry, leader).expect("started");
+    world.wait_for_agents(&HOSTS);
+}
+
+/// Regression test: the leader did not resend a task to a restarted agent, so the step waited until its timeout. The
+/// resend is needed in a group with a lease, where an agent does not start tasks that it received before its restart.
+fn assert_restarted_agent_resumes_task_of_halted_run(world: &mut TestInstallation) {
+    let runbook = format!(
+        "runbook: work\nsteps:\n  - together:\n      - name: Long\n        {}      - name: Wrong\n        on: app\n\
+         \x20       exec.run: {{ argv: [/bin/sh, -c, 'exit 1'] }}\n",
+        gate("host:db1", "long").replace("\n    ", "\n        ")
+    );
+    define_group(world, "stock", &format!("{COMPONENTS}lease: 5s\n"), &[("work", &runbook)]);
+    let run = world.start_run(&["run", "stock", "work"]);
+    world.wait_for_gate("long", 1);
+    world.wait_for_run(&run, "is halted", |view| view["phase"] == "halted");
+    world.cluster.kill_agent("db1");
+    world.cluster.start_agent(&world.registry, "db1").expect("started");
+    world.wait_for_gate("long", 2);
+    world.release("long");
+    eventually("the task takes effect exactly once", || {
+        if world.effects("long") == 1 { Ok(()) } else { Err(world.read("begun.long")) }
+    });
 }
