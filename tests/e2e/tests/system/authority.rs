@@ -13,7 +13,7 @@ use baton_system_tests::{TestInstallation, eventually, manual, procedure::define
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::clocks::make_leader;
+use crate::{clocks::make_leader, identities};
 
 const MOVE: (&str, &str) = ("move", "runbook: move\nsteps:\n  - role.transfer: {}\n");
 /// Two certificate directories for each process. The process reads its identity from the first. `baton ca` writes the
@@ -117,30 +117,42 @@ fn lost_ca_key_recovery_keeps_cluster_available() {
     assert_ne!(world.baton_with(&old_identity, &["runs", "--timeout", "1s"]).code, 0, "the old authority is trusted");
 }
 
+/// Each part restores the identities that later parts use.
 #[test]
-fn coordinator_with_untrusted_certificate_is_reported() {
-    let world = TestInstallation::start(&["db1"]);
-    make_leader(&world, 0);
+fn certificate_changes_take_effect_or_raise_alerts() {
+    let mut world = TestInstallation::start(&["db1", "web1"]);
+    identities::assert_revocation_closes_session_of_enrolled_host(&mut world, "web1");
+    define(&world, &[MOVE]);
+    assert_untrusted_coordinator_is_reported(&world);
+    assert_certificate_without_own_address_is_not_loaded(&mut world);
+    assert_unusable_files_are_reported_until_repaired(&world);
+    assert_expired_agent_certificate_stays_critical(&mut world);
+    assert_rotation_survives_coordinator_restarts(&mut world);
+}
+
+fn assert_untrusted_coordinator_is_reported(world: &TestInstallation) {
+    make_leader(world, 0);
     // Wait until all connections are established before giving c3 an untrusted certificate. These connections stay open
     // afterwards. Without them, Baton would report c3 as unreachable instead of untrusted.
     world.wait_for_agents(&["db1"]);
     let address = world.cluster.coordinator_address(2).ip();
-    shell(&world, "baton ca init other");
-    shell(&world, &format!("baton ca coordinator c3 --address {address} --ca other --out c3/identity --replace"));
-    reload_all(&world);
-    let alert = alert(&world, "coordinators/authorities").expect("an alert");
+    shell(world, "cp -a c3/identity c3/saved; baton ca init other");
+    shell(world, &format!("baton ca coordinator c3 --address {address} --ca other --out c3/identity --replace"));
+    reload_all(world);
+    let alert = alert(world, "coordinators/authorities").expect("an alert");
     assert_eq!(alert["grade"], "critical");
     assert!(alert["says"].as_str().is_some_and(|says| says.contains("c3 is not trusted by c1, c2")), "{alert}");
+
+    shell(world, "rm -r c3/identity; mv c3/saved c3/identity");
+    reload_all(world);
 }
 
-#[test]
-fn certificate_without_the_coordinators_address_is_not_loaded() {
-    let mut world = TestInstallation::start(&["db1"]);
+fn assert_certificate_without_own_address_is_not_loaded(world: &mut TestInstallation) {
     let reissue = "baton ca coordinator c3 --ca ca --out c3/identity --replace --address c3.example.org";
-    shell(&world, reissue);
+    shell(world, reissue);
     assert!(world.cluster.signal_coordinator(2, Signal::HUP));
     eventually("status warns", || {
-        let found = format!("{:?}", alert(&world, "coordinators/identity"));
+        let found = format!("{:?}", alert(world, "coordinators/identity"));
         if found.contains("is not valid for") { Ok(()) } else { Err(found) }
     });
 
@@ -148,19 +160,16 @@ fn certificate_without_the_coordinators_address_is_not_loaded() {
     world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     world.wait_for_agents(&["db1"]);
 
-    shell(&world, &format!("{reissue} --address {}", world.cluster.coordinator_address(2).ip()));
-    reload_all(&world);
-    eventually("the alert ends", || alert(&world, "coordinators/identity").map_or(Ok(()), |own| Err(own.to_string())));
+    shell(world, &format!("{reissue} --address {}", world.cluster.coordinator_address(2).ip()));
+    reload_all(world);
+    eventually("the alert ends", || alert(world, "coordinators/identity").map_or(Ok(()), |own| Err(own.to_string())));
 }
 
-#[test]
-fn unusable_identity_files_are_reported_until_repaired() {
-    let world = TestInstallation::start(&["db1"]);
-    define(&world, &[MOVE]);
+fn assert_unusable_files_are_reported_until_repaired(world: &TestInstallation) {
     let wait_for_alerts = |are_open: bool| {
         for (key, names) in [("coordinators/identity", "on c1, c2, c3 "), ("shop/identity", "on db1 ")] {
             eventually(key, || {
-                let found = alert(&world, key);
+                let found = alert(world, key);
                 let says = found.as_ref().and_then(|alert| alert["says"].as_str()).unwrap_or_default();
                 let is_complete = says.contains(names) && says.contains("key.pem");
                 let is_expected = if are_open { is_complete } else { found.is_none() };
@@ -169,21 +178,19 @@ fn unusable_identity_files_are_reported_until_repaired() {
         }
     };
 
-    shell(&world, "for own in c1 c2 c3 db1; do mv $own/identity/key.pem $own/key; done");
+    shell(world, "for own in c1 c2 c3 db1; do mv $own/identity/key.pem $own/key; done");
     assert!((0..3).all(|number| world.cluster.signal_coordinator(number, Signal::HUP)));
     assert!(world.cluster.signal_agent("db1", Signal::HUP));
     wait_for_alerts(true);
 
-    shell(&world, "for own in c1 c2 c3 db1; do mv $own/key $own/identity/key.pem; done");
-    reload_all(&world);
+    shell(world, "for own in c1 c2 c3 db1; do mv $own/key $own/identity/key.pem; done");
+    reload_all(world);
     wait_for_alerts(false);
 }
 
-#[test]
-fn ca_rotation_survives_coordinator_restarts() {
-    let mut world = TestInstallation::start(&["db1"]);
+fn assert_rotation_survives_coordinator_restarts(world: &mut TestInstallation) {
     world.cluster.kill_agent("db1");
-    shell(&world, "baton ca replace ca new; test $? = 3");
+    shell(world, "baton ca replace ca new; test $? = 3");
     for number in 0..3 {
         world.cluster.kill_coordinator(number);
         world.cluster.start_coordinator(&world.registry, number).expect("the coordinator starts");
@@ -195,11 +202,9 @@ fn ca_rotation_survives_coordinator_restarts() {
     });
 }
 
-#[test]
-fn expired_agent_certificate_keeps_critical_alert_open() {
-    let mut world = TestInstallation::start(&["db1"]);
-    define(&world, &[MOVE]);
+fn assert_expired_agent_certificate_stays_critical(world: &mut TestInstallation) {
     world.cluster.kill_agent("db1");
+    shell(world, "cp -a db1/identity db1/saved");
     // Issue a certificate that expires in 15 seconds. A certificate must be valid for at least one minute, so backdate
     // it by 45 seconds.
     let authority = CertificateAuthority::open(&world.cluster.directory().join("ca")).expect("an authority");
@@ -215,9 +220,14 @@ fn expired_agent_certificate_keeps_critical_alert_open() {
         if host["reached_by"][0].is_null() { Ok(host.clone()) } else { Err(host.to_string()) }
     });
     assert!(host["certificate_ends"].is_u64(), "{host}");
-    let alert = alert(&world, "shop/certificates").expect("an alert");
+    let alert = alert(world, "shop/certificates").expect("an alert");
     assert_eq!(alert["grade"], "critical");
     assert!(alert["says"].as_str().is_some_and(|says| says.contains("certificate of db1 expired")), "{alert}");
+
+    world.cluster.kill_agent("db1");
+    shell(world, "rm -r db1/identity; mv db1/saved db1/identity");
+    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
+    world.wait_for_agents(&["db1"]);
 }
 
 mod long {

@@ -6,27 +6,26 @@ use baton_lab::cluster::BatonBinaries;
 use baton_platform::tls::TlsMaterial;
 use baton_system_tests::{TestInstallation, eventually, world::in_background};
 
-#[test]
-fn revoking_enrolled_host_certificate_closes_its_session() {
-    let mut world = TestInstallation::start(&["db1"]);
-    let directory = world.cluster.agent_directory("db1");
-    world.cluster.kill_agent("db1");
-    fs::remove_dir_all(world.cluster.agent_identity("db1")).expect("remove the agent identity");
+/// Leaves the host's agent stopped.
+pub fn assert_revocation_closes_session_of_enrolled_host(world: &mut TestInstallation, host: &str) {
+    let directory = world.cluster.agent_directory(host);
+    world.cluster.kill_agent(host);
+    fs::remove_dir_all(world.cluster.agent_identity(host)).expect("remove the agent identity");
 
     let ca = world.cluster.directory().join("ca").display().to_string();
-    let invitation = world.json(&["ca", "invite", "agent", "db1", "--ca", &ca]);
+    let invitation = world.json(&["ca", "invite", "agent", host, "--ca", &ca]);
     let mut join = Command::new(BatonBinaries::locate().expect("the programs are built").agent);
     join.arg("--config").arg(directory.join("agent.toml")).args(["join", invitation["line"].as_str().expect("a line")]);
     let mut joining = in_background(join, &world.path("join"));
     eventually("the agent's certificate request is signed", || {
         let output = world.baton(&["ca", "sign", "--ca", &ca]);
-        if output.stdout == "signed baton://agent/db1\n" { Ok(()) } else { Err(format!("{output:?}")) }
+        if output.stdout == format!("signed baton://agent/{host}\n") { Ok(()) } else { Err(format!("{output:?}")) }
     });
     assert!(joining.wait().expect("the join command exits").success(), "{}", world.read("join"));
-    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
-    world.wait_for_agents(&["db1"]);
+    world.cluster.start_agent(&world.registry, host).expect("the agent starts");
+    world.wait_for_agents(&[host]);
 
-    let output = world.baton(&["revoke", "agent/db1", "--reason", "its disk was sold"]);
+    let output = world.baton(&["revoke", &format!("agent/{host}"), "--reason", "its disk was sold"]);
     assert_eq!(output.code, 0, "{output:?}");
     eventually("the agent logs why its session was refused", || {
         let log = fs::read_to_string(directory.join("log")).expect("a log");
@@ -34,13 +33,11 @@ fn revoking_enrolled_host_certificate_closes_its_session() {
     });
     eventually("no coordinator is connected to the agent", || {
         let hosts = world.json(&["hosts"]);
-        let is_reached = |host: &serde_json::Value| host["reached_by"].as_array().is_some_and(|by| !by.is_empty());
-        if hosts.as_array().is_some_and(|hosts| !hosts.iter().any(is_reached)) {
-            Ok(())
-        } else {
-            Err(hosts.to_string())
-        }
+        let mut views = hosts.as_array().expect("a list").iter();
+        let is_reached = views.any(|view| view["name"] == host && !view["reached_by"][0].is_null());
+        if is_reached { Err(hosts.to_string()) } else { Ok(()) }
     });
+    world.cluster.kill_agent(host);
 }
 
 mod long {
