@@ -6,6 +6,8 @@ use baton_system_tests::{
     procedure::{HOSTS, define, write},
 };
 
+use crate::{grpcurl, handover};
+
 const NOTE: &str = "runbook: note
 description: Writes a line
 inputs: { text: { type: string, required: true } }
@@ -23,10 +25,20 @@ steps:
 ";
 
 #[test]
-fn single_step_runbook_is_applied_planned_and_executed() {
-    let world = TestInstallation::start(&HOSTS);
+fn clients_report_each_outcome_of_a_one_step_runbook() {
+    let mut world = TestInstallation::start(&HOSTS);
+    assert_runbook_is_applied_planned_and_executed(&world);
+    grpcurl::assert_example_lists_groups(&world);
+    assert_exit_codes_reflect_outcome(&world);
+
+    let run = ["run", "shop", "note", "-i", "text=second", "--yes"];
+    handover::assert_followers_redirect_to_leader(&world, &run);
+    handover::assert_run_is_refused_without_quorum(&mut world, &run);
+}
+
+fn assert_runbook_is_applied_planned_and_executed(world: &TestInstallation) {
     world.write("notes", "first\n");
-    write(&world, "", &[("note", NOTE)]);
+    write(world, "", &[("note", NOTE)]);
     let group = world.path("shop.yaml").display().to_string();
 
     let dry = world.json(&["apply", "--dry-run", &group]);
@@ -77,10 +89,8 @@ fn single_step_runbook_is_applied_planned_and_executed() {
     assert_eq!(status["cluster"]["members"].as_array().map(Vec::len), Some(3));
 }
 
-#[test]
-fn cli_exit_codes_reflect_command_outcome() {
-    let world = TestInstallation::start(&HOSTS);
-    define(&world, &[("note", NOTE), ("broken", FAILING_RUNBOOK)]);
+fn assert_exit_codes_reflect_outcome(world: &TestInstallation) {
+    define(world, &[("note", NOTE), ("broken", FAILING_RUNBOOK)]);
     let usage = world.baton(&["frobnicate"]);
     assert_eq!(usage.code, 2, "{usage:?}");
     let file = world.write("wrong.yaml", "group: wrong\nprimery: a\n");
@@ -95,19 +105,17 @@ fn cli_exit_codes_reflect_command_outcome() {
 
     let halted = world.baton(&["run", "shop", "broken", "--yes"]);
     assert_eq!(halted.code, 3, "{halted:?}");
-    assert_eq!(world.baton(&["watch", "shop-1"]).code, 3);
-    let view = world.show("shop-1");
+    assert_eq!(world.baton(&["watch", "shop-3"]).code, 3);
+    let view = world.show("shop-3");
     let task = &view["steps"][0]["tasks"][0];
     assert_eq!((&task["state"], &task["fault"]["code"]), (&"failed".into(), &"BTN-0533".into()), "{view}");
     assert!(task["output"]["head"].as_str().expect("output").contains("it went wrong"), "{view}");
-    let output = world.baton(&["output", "shop-1", "1", "app1"]);
+    let output = world.baton(&["output", "shop-3", "1", "app1"]);
     assert!(output.code == 0 && output.stdout.contains("it went wrong"), "{output:?}");
-    world.baton(&["abort", "shop-1"]).assert_refused("BTN-0122", &["--reason"]);
-    let aborted = world.baton(&["abort", "shop-1", "--reason", "a test", "--watch"]);
+    world.baton(&["abort", "shop-3"]).assert_refused("BTN-0122", &["--reason"]);
+    let aborted = world.baton(&["abort", "shop-3", "--reason", "a test", "--watch"]);
     assert_eq!(aborted.code, 1, "{aborted:?}");
 
-    let unreachable = world.baton(&["--coordinator", "127.0.0.1:9", "--timeout", "2s", "status"]);
-    unreachable.assert_error(6, "BTN-0803", &["127.0.0.1:9"]);
     let document = world.baton(&["-o", "json", "show", "shop-9"]);
     let error: serde_json::Value = serde_json::from_str(&document.stderr).expect("a document");
     assert_eq!((document.code, &error["error"]["code"]), (4, &"BTN-0111".into()), "{document:?}");

@@ -2,17 +2,15 @@
 
 use std::process::Command;
 
-use baton_system_tests::{CommandOutput, TestInstallation, code_blocks::read_code_blocks, eventually, procedure};
+use baton_system_tests::{CommandOutput, TestInstallation, code_blocks::read_code_blocks, eventually};
 use serde_json::json;
 
-#[test]
-fn grpcurl_example_lists_groups_on_leader_and_is_redirected_elsewhere() {
+/// The installation has one group, `shop`, whose primary is `a`.
+pub fn assert_example_lists_groups(world: &TestInstallation) {
     if let Some(missing) = ["grpcurl", "jq"].iter().find(|name| Command::new(name).arg("--version").output().is_err()) {
         eprintln!("NOT TRIED: the example in docs/reference/grpc.md needs {missing} on PATH");
         return;
     }
-    let world = TestInstallation::start(&[]);
-    procedure::define(&world, &[("switchover", "runbook: switchover\nsteps:\n  - role.transfer: {}\n")]);
     let [example] = &read_code_blocks("reference/grpc.md")[..] else { panic!("the page must have one example") };
     let address = |number: usize| world.cluster.coordinator_address(number % 3).to_string();
     let run_example = |number: usize| {
