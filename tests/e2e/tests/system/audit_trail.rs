@@ -5,6 +5,8 @@ use std::{fs, process::Command};
 use baton_lab::cluster::BatonBinaries;
 use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, eventually};
 
+use crate::clocks::make_leader;
+
 /// Repeats a command until it succeeds, and returns its output.
 fn retry_until_success(world: &TestInstallation, args: &[&str]) -> String {
     eventually(&args.join(" "), || {
@@ -16,11 +18,6 @@ fn retry_until_success(world: &TestInstallation, args: &[&str]) -> String {
 /// Takes a backup, wipes every coordinator's disk, and restores the backup on c1. Returns the audit trail as it was
 /// before the backup.
 fn restore_on_first_coordinator(world: &mut TestInstallation) -> String {
-    let group = "group: shop\nprimary: a\nmembers:\n  a: { hosts: { database: db1 } }\n  b: { hosts: { database: db2 } }\n\
-                 hosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.1 } }\n";
-    retry_until_success(world, &["audit", "head"]);
-    world.write("shop.yaml", group);
-    world.apply("shop");
     let trail = retry_until_success(world, &["audit", "export"]);
     assert!(trail.contains("define group shop"), "{trail}");
     let backup = world.path("backup.baton");
@@ -40,21 +37,17 @@ fn restore_on_first_coordinator(world: &mut TestInstallation) -> String {
 
 /// After a restore, the Raft log begins with a snapshot. A coordinator that joins later never sees the log entries from
 /// before the snapshot. It must therefore fetch the audit records for those entries separately.
-#[test]
-fn new_coordinator_fetches_audit_entries_older_than_snapshot() {
-    let mut world = TestInstallation::start(&[]);
-    let backed_up = restore_on_first_coordinator(&mut world);
-    let before = retry_until_success(&world, &["audit", "export"]);
+///
+/// The installation has the group `shop`.
+pub fn assert_new_coordinator_fetches_entries_older_than_snapshot(world: &mut TestInstallation) {
+    let backed_up = restore_on_first_coordinator(world);
+    let before = retry_until_success(world, &["audit", "export"]);
     assert!(before.starts_with(&backed_up) && before.contains("begin anew"), "backup:\n{backed_up}restored:\n{before}");
     for number in [1, 2] {
         world.cluster.start_coordinator(&world.registry, number).expect("started");
     }
-    retry_until_success(&world, &["cluster", "add", "c2", "c3", "--yes", "--reason", "new disks"]);
-    eventually("c2 leads", || {
-        world.baton(&["cluster", "transfer", "--to", "c2"]);
-        let leader = world.cluster.leader().map_err(|error| format!("{error:#}"))?;
-        if leader == 1 { Ok(()) } else { Err(format!("coordinator {leader} leads")) }
-    });
-    let after = retry_until_success(&world, &["audit", "export"]);
+    retry_until_success(world, &["cluster", "add", "c2", "c3", "--yes", "--reason", "new disks"]);
+    make_leader(world, 1);
+    let after = retry_until_success(world, &["audit", "export"]);
     assert!(after.starts_with(&before), "before:\n{before}after:\n{after}");
 }

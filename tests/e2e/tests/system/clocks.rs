@@ -53,14 +53,17 @@ pub fn make_leader(world: &TestInstallation, number: usize) {
     });
 }
 
-#[test]
-fn leader_clock_30_days_ahead_does_not_advance_cluster_time() {
-    let mut world = TestInstallation::start(&[]);
-    let _leftovers = restart_with_clock(&mut world, 2, "+30d");
-    make_leader(&world, 2);
-    define(&world, &[("move", "runbook: move\nsteps:\n  - role.transfer: {}\n")]);
-    make_leader(&world, 0);
+/// Defines the group `shop` while a leader's clock is 30 days ahead.
+pub fn assert_wrong_clock_does_not_advance_cluster_time(world: &mut TestInstallation) {
+    let _leftovers = restart_with_clock(world, 2, "+30d");
+    make_leader(world, 2);
+    define(world, &[("move", "runbook: move\nsteps:\n  - role.transfer: {}\n")]);
+    make_leader(world, 0);
     let log_time = world.json(&["cluster", "members"])["now"].as_u64().expect("a time") / 1000;
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     assert_eq!(log_time.abs_diff(now) / 86_400, 0, "days between the log's time and the real one");
+
+    world.cluster.kill_coordinator(2);
+    world.cluster.install_coordinator(2, &BatonBinaries::locate().expect("the programs are built"));
+    world.cluster.start_coordinator(&world.registry, 2).expect("the coordinator starts");
 }

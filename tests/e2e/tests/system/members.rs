@@ -5,15 +5,7 @@ use std::fs;
 use baton_system_tests::{TestInstallation, eventually};
 use serde_json::Value;
 
-/// Retries a `baton cluster` command until it succeeds, and returns its stderr. Retries are needed because a newly
-/// started coordinator takes a moment to announce itself.
-fn change_membership(world: &TestInstallation, args: &[&str]) -> String {
-    let all = [&["cluster"][..], args, &["--yes", "--reason", "a test"]].concat();
-    eventually(&args.join(" "), || {
-        let output = world.baton(&all);
-        if output.code == 0 { Ok(output.stderr) } else { Err(output.stderr) }
-    })
-}
+use crate::{audit_trail, clocks};
 
 /// Returns the names of the voters.
 fn voters(world: &TestInstallation) -> Vec<String> {
@@ -34,16 +26,19 @@ fn apply_numbered_group(world: &TestInstallation, number: usize) {
 }
 
 #[test]
-fn coordinator_with_lost_disk_can_be_replaced() {
+fn cluster_state_survives_lost_disks_and_wrong_clock() {
     let mut world = TestInstallation::start(&["app1"]);
-    apply_numbered_group(&world, 1);
+    assert_coordinator_with_lost_disk_can_be_replaced(&mut world);
+    world.cluster.kill_agent("app1");
+    clocks::assert_wrong_clock_does_not_advance_cluster_time(&mut world);
+    audit_trail::assert_new_coordinator_fetches_entries_older_than_snapshot(&mut world);
+}
+
+fn assert_coordinator_with_lost_disk_can_be_replaced(world: &mut TestInstallation) {
+    apply_numbered_group(world, 1);
     // Move leadership to c2 before wiping the disk of c1. The test wipes c1 because it is the coordinator that always
     // starts with `--bootstrap`, even on an empty disk.
-    eventually("c2 is the leader", || {
-        world.baton(&["cluster", "transfer", "--to", "c2"]);
-        let leader = world.cluster.leader().map_err(|error| format!("{error:#}"))?;
-        if leader == 1 { Ok(()) } else { Err(format!("{leader}")) }
-    });
+    clocks::make_leader(world, 1);
     world.cluster.kill_coordinator(0);
     fs::remove_dir_all(world.cluster.coordinator_directory(0).join("data")).expect("removed");
     world.cluster.start_coordinator(&world.registry, 0).expect("started");
@@ -55,10 +50,15 @@ fn coordinator_with_lost_disk_can_be_replaced() {
     world
         .baton(&replace_healthy)
         .assert_refused("BTN-0198", &["cannot replace c3: it is still a voter with its original disk"]);
-    let plan = change_membership(&world, &["replace", "c1"]);
+    // A newly started coordinator takes a moment to announce itself.
+    let plan = eventually("c1 is replaced", || {
+        let output = world.baton(&["cluster", "replace", "c1", "--yes", "--reason", "a test"]);
+        if output.code == 0 { Ok(output.stderr) } else { Err(output.stderr) }
+    });
     assert!(plan.contains("c1 is removed.") && plan.contains("c1 becomes a voter."), "{plan}");
-    assert_eq!(voters(&world), ["c1", "c2", "c3"]);
+    assert_eq!(voters(world), ["c1", "c2", "c3"]);
     // Kill c3 to prove that the replaced c1 is a voter. The next write needs the vote of c1 for a majority.
     world.cluster.kill_coordinator(2);
-    apply_numbered_group(&world, 2);
+    apply_numbered_group(world, 2);
+    world.cluster.start_coordinator(&world.registry, 2).expect("started");
 }
