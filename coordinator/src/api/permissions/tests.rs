@@ -30,6 +30,7 @@ use crate::{
     fixtures::{UNFENCED, read_one, with_failover},
 };
 
+mod host_isolation;
 mod refusals;
 
 type TestOperatorClient = OperatorClient<Channel>;

@@ -15,9 +15,9 @@ use baton_platform::identity::OperatorRole;
 use baton_proto::v1::{ClusterRequest, operator_client::OperatorClient};
 use baton_system_tests::{TestInstallation, calls, eventually, world::CommandOutput};
 
-use crate::clocks::make_leader;
+use crate::clocks::{make_leader, restart_with_clock};
 
-const TEAM: &str = r#"team: { role: admin, groups: ["test-*"] }, ci: { role: operator, groups: ["test-*"] }"#;
+const ACCESS: &str = "access: { team: { role: admin, groups: [\"test-*\"] } }\n";
 
 /// Writes a group file whose runbook `work` runs on `host`, and returns its path. The runbook has a precheck, and a
 /// step that creates the file `GROUP.ran`.
@@ -37,50 +37,22 @@ fn group_file(world: &TestInstallation, group: &str, host: &str) -> String {
     world.write(&format!("{group}.yaml"), &text).display().to_string()
 }
 
-fn set_access(world: &TestInstallation, permissions: &str) {
-    world.write("access.yaml", &format!("access: {{ {permissions} }}\n"));
-    world.apply("access");
-}
-
-fn run_as(world: &TestInstallation, identity: &str, arguments: &[&str]) -> CommandOutput {
-    world.baton_as(identity, OperatorRole::Admin, &[arguments, &["--reason", "a test"]].concat())
-}
-
 #[track_caller]
 fn assert_succeeds(output: CommandOutput) {
     assert_eq!(output.code, 0, "{output:?}");
 }
 
-#[test]
-fn restricted_admin_cannot_use_hosts_of_other_groups() {
-    let world = TestInstallation::start(&["db1", "lab1"]);
-    assert_succeeds(run_as(&world, "ana", &["apply", &group_file(&world, "shop", "db1")]));
-    set_access(&world, TEAM);
-    let copy = group_file(&world, "test-shop", "db1");
-    for arguments in [&["apply", &copy][..], &["apply", &copy, "--dry-run"]] {
-        run_as(&world, "team", arguments).assert_refused("BTN-0341", &["team may not use host db1"]);
-    }
-    let own = group_file(&world, "test-shop", "lab1");
-    run_as(&world, "team", &["apply", &own]).assert_refused("BTN-0341", &["team may not add host lab1"]);
-    assert_succeeds(run_as(&world, "ana", &["apply", &own]));
-    assert_succeeds(run_as(&world, "team", &["apply", &own]));
-    assert_succeeds(run_as(&world, "team", &["run", "test-shop", "work", "--yes"]));
-    let edited = group_file(&world, "test-shop", "db1");
-    run_as(&world, "team", &["apply", &edited]).assert_refused("BTN-0341", &["db1"]);
-
-    set_access(&world, r#"team: { role: admin, groups: ["test-*"], hosts: [db1, "test-*"] }"#);
-    assert_succeeds(run_as(&world, "team", &["apply", &edited]));
-    assert_succeeds(run_as(&world, "team", &["run", "test-shop", "work", "--yes"]));
-    let unlisted = group_file(&world, "test-new", "unused1");
-    run_as(&world, "team", &["apply", &unlisted]).assert_refused("BTN-0341", &["unused1", "does not list it"]);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn access_file_binds_scheduled_runs_and_new_leaders() {
+    let mut world = TestInstallation::start(&["db1"]);
+    tokio::task::block_in_place(|| assert_scheduled_run_is_dropped_without_host_access(&mut world));
+    assert_new_leader_enforces_access_file(&world).await;
 }
 
 /// Runs can be scheduled only to the minute, so the test moves every clock ahead instead of waiting.
-#[test]
-fn scheduled_run_is_dropped_when_host_access_is_revoked() {
-    let mut world = TestInstallation::start(&["db1"]);
-    let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
-    assert_succeeds(run_as(&world, "ana", &["apply", &shop, &copy]));
+fn assert_scheduled_run_is_dropped_without_host_access(world: &mut TestInstallation) {
+    let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(world, group, "db1"));
+    assert_succeeds(world.baton(&["apply", &shop, &copy, "--reason", "a test"]));
     let at = Moment((SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 600) * 1000).utc();
     let mut schedule =
         world.cluster.command(&["run", "test-shop", "work", "--yes", "--at", at.trim_end_matches(" UTC")]);
@@ -88,21 +60,21 @@ fn scheduled_run_is_dropped_when_host_access_is_revoked() {
     assert_succeeds(CommandOutput::of(
         schedule.env("TZ", "UTC").env("BATON_IDENTITY", team).output().expect("baton runs"),
     ));
-    set_access(&world, TEAM);
-    let _leftovers = [0, 1, 2].map(|number| crate::clocks::restart_with_clock(&mut world, number, "+600"));
+
+    world.write("access.yaml", ACCESS);
+    world.apply("access");
+    let _leftovers = [0, 1, 2].map(|number| restart_with_clock(world, number, "+600"));
     eventually("the scheduled run is dropped", || {
         assert!(!world.path("test-shop.ran").exists(), "the run has started");
         let bookings = world.baton(&["schedule", "list", "-o", "json"]).stdout;
         if bookings.contains("team may not use host db1") { Ok(()) } else { Err(bookings) }
     });
+    world.wait_for_agents(&["db1"]);
 }
 
 /// A coordinator is the leader for a moment before it has applied its first entry. The clients call all the time, so
 /// that some calls arrive in that moment.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newly_elected_leader_enforces_access_file() {
-    let world = TestInstallation::start(&[]);
-    set_access(&world, TEAM);
+async fn assert_new_leader_enforces_access_file(world: &TestInstallation) {
     let identity = world.cluster.operator("team", OperatorRole::Admin).expect("an identity");
     let is_over = Arc::new(AtomicBool::new(false));
     let keep_calling = |number: usize| {
@@ -120,7 +92,7 @@ async fn newly_elected_leader_enforces_access_file() {
         })
     };
     let clients = [0, 1, 2].map(keep_calling);
-    tokio::task::block_in_place(|| (1..=6).for_each(|round| make_leader(&world, round % 3)));
+    tokio::task::block_in_place(|| (1..=6).for_each(|round| make_leader(world, round % 3)));
     is_over.store(true, Ordering::Relaxed);
     for client in clients {
         assert_eq!(Vec::from_iter(client.await.expect("the client does not panic")), ["BTN-0224"]);
