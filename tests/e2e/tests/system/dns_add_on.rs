@@ -29,12 +29,8 @@ fn start_installation() -> TestInstallation {
     world
 }
 
-#[test]
-fn dns_name_follows_the_primary_in_planned_and_forced_moves() {
-    let (bind, world) = (BindTestServer::start(&[]).expect("BIND starts"), start_installation());
-    let steps = "steps:\n  - role.transfer: { detach_old: false }\n";
-    world.write("switchover.yaml", &format!("runbook: switchover\n{steps}"));
-    world.write("failover.yaml", &format!("runbook: failover\nkind: forced\n{steps}"));
+/// Applies the group `orders` with the add-on. `more` holds the rest of its file.
+fn apply_add_on(world: &TestInstallation, bind: &BindTestServer, db2_vars: &str, more: &str) {
     let port = bind.port;
     let group = format!(
         "group: orders
@@ -42,13 +38,26 @@ use: dns@1
 stateless: true
 primary: a1
 members: {{ a1: {{ hosts: {{ database: db1 }} }}, a2: {{ hosts: {{ database: db2 }} }} }}
-hosts: {{ db1: {{ address: 127.0.0.1 }}, db2: {{ address: 127.0.0.2, vars: {{ dns_value: 192.0.2.2 }} }} }}
+hosts: {{ db1: {{ address: 127.0.0.1 }}, db2: {{ address: 127.0.0.2{db2_vars} }} }}
 vars: {{ dns: {{ name: {NAME}, zone: {ZONE}, server: {ADDRESS}, port: {port} }} }}
-runbooks: {{ switchover: switchover.yaml, failover: failover.yaml }}
-"
+{more}"
     );
     world.write("orders.yaml", &group);
     world.apply("orders");
+}
+
+#[test]
+fn dns_name_follows_the_primary_in_planned_and_forced_moves() {
+    let bind = BindTestServer::start(&["orders 60 A 10.0.0.21"]).expect("BIND starts");
+    let world = start_installation();
+    assert_abort_restores_record_in_example_of_manual(&world, &bind);
+    bind.update(&format!("delete {NAME} A")).expect("the example's record is deleted");
+
+    let steps = "steps:\n  - role.transfer: { detach_old: false }\n";
+    world.write("switchover.yaml", &format!("runbook: switchover\n{steps}"));
+    world.write("failover.yaml", &format!("runbook: failover\nkind: forced\n{steps}"));
+    let runbooks = "runbooks: { switchover: switchover.yaml, failover: failover.yaml }\n";
+    apply_add_on(&world, &bind, ", vars: { dns_value: 192.0.2.2 }", runbooks);
 
     for (runbook, expected) in [("switchover", "5 A 192.0.2.2"), ("failover", "5 A 127.0.0.1")] {
         let output = world.baton(&[runbook, "orders", "--yes", "--reason", "a test"]);
@@ -61,25 +70,22 @@ runbooks: {{ switchover: switchover.yaml, failover: failover.yaml }}
     assert!(plan.stdout.contains("BTN-0595") && plan.stdout.contains("192.0.2.99"), "{plan:?}");
 }
 
-#[test]
-fn abort_restores_the_record_in_the_example_of_the_manual() {
-    let bind = BindTestServer::start(&["orders 60 A 10.0.0.21"]).expect("BIND starts");
-    let world = start_installation();
+fn assert_abort_restores_record_in_example_of_manual(world: &TestInstallation, bind: &BindTestServer) {
     let manual = repository::read(MANUAL);
     let example = manual.split("```yaml\n").nth(1).and_then(|text| text.split("```").next()).expect("the example");
     let example = example.replace("10.0.0.53", &format!("{ADDRESS}\n    port: {}", bind.port));
     let example = example.replace("shop.example.com", NAME).replace("example.com", ZONE);
     world.write("maintenance.yaml", &format!("runbook: maintenance\n{example}  - confirm: Continue\n"));
-    let group = "group: orders
+    let group = "group: website
 primary: a1
 members: { a1: { hosts: { app: db1 } }, a2: { hosts: { app: db2 } } }
 hosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.2 } }
 runbooks: { maintenance: maintenance.yaml }
 ";
-    world.write("orders.yaml", group);
-    world.apply("orders");
+    world.write("website.yaml", group);
+    world.apply("website");
 
-    let run = world.start_run(&["run", "orders", "maintenance"]);
+    let run = world.start_run(&["run", "website", "maintenance"]);
     world.wait_for_run(&run, "has changed the record", |view| {
         view["steps"][0]["tasks"][0]["summary"].as_str().is_some_and(|summary| summary.contains("-> 10.0.0.99"))
     });
@@ -96,19 +102,7 @@ mod long {
     fn repair_restores_the_record_but_not_one_of_another_owner() {
         let (bind, world) = (BindTestServer::start(&[]).expect("BIND starts"), start_installation());
         write_runbooks(&world);
-        let port = bind.port;
-        let group = format!(
-            "group: orders
-use: dns@1
-stateless: true
-primary: a1
-members: {{ a1: {{ hosts: {{ database: db1 }} }}, a2: {{ hosts: {{ database: db2 }} }} }}
-hosts: {{ db1: {{ address: 127.0.0.1 }}, db2: {{ address: 127.0.0.2 }} }}
-vars: {{ dns: {{ name: {NAME}, zone: {ZONE}, server: {ADDRESS}, port: {port} }} }}
-{AUTOMATIC}"
-        );
-        world.write("orders.yaml", &group);
-        world.apply("orders");
+        apply_add_on(&world, &bind, "", AUTOMATIC);
         let wait_for_primary = || {
             eventually("the primary's address", || {
                 let answer = bind.dig(NAME, "A").expect("an answer");

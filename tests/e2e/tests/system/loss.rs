@@ -63,9 +63,21 @@ fn plan(world: &TestInstallation) -> (Value, DataLossEstimate) {
     (view, estimate)
 }
 
+/// The coordinator polls again only after it has processed a response, so it has a new sample after two polls.
+fn wait_for_polls(agent: &FakeAgent, count: usize) {
+    let expected = agent.sample_request_count() + count;
+    eventually("the agent is polled", || match agent.sample_request_count() {
+        polls if polls >= expected => Ok(()),
+        polls => Err(format!("{polls} of {expected} polls")),
+    });
+}
+
 #[test]
 fn data_loss_estimate_survives_leader_crash() {
     let (mut world, primary, target) = start();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    runtime.block_on(assert_outdated_estimate_is_refused(&world, &target));
+
     let (view, estimate) = plan(&world);
     assert_eq!((&view["plan"]["loses_data"], estimate.databases.len()), (&true.into(), 1), "{view}");
     assert!(estimate.verdict().starts_with("orders: at most 3 s of commits, plus any made in the "), "{estimate:?}");
@@ -74,20 +86,10 @@ fn data_loss_estimate_survives_leader_crash() {
     // A new replication status sample from the primary must not invalidate a plan that was already shown.
     primary.set_sample_data(replica_sample("SQL1", "PRIMARY", 950, "49.000"));
     let applied = || world.json(&["status"])["cluster"]["applied"].as_u64().expect("a number");
-    let polls = (primary.sample_request_count(), target.sample_request_count());
-    eventually("the new sample is committed and polled several times", || {
-        let observed = (primary.sample_request_count(), target.sample_request_count());
-        if observed.0 >= polls.0 + 4 && observed.1 >= polls.1 + 4 { Ok(()) } else { Err(format!("{observed:?}")) }
-    });
+    wait_for_polls(&primary, 4);
     // An unchanged replication sample is not written to the Raft log again.
-    let (before, polls) = (applied(), primary.sample_request_count());
-    eventually("five more polls", || {
-        if primary.sample_request_count() >= polls + 5 {
-            Ok(())
-        } else {
-            Err(primary.sample_request_count().to_string())
-        }
-    });
+    let before = applied();
+    wait_for_polls(&primary, 5);
     assert!(applied() < before + 5, "{} log entries for an unchanged sample", applied() - before);
     let (view, confirmed) = plan(&world);
     assert_eq!((&view["digest"], &view["plan"]["group_revision"]), (&digest, &revision));
@@ -145,9 +147,7 @@ fn data_loss_estimate_survives_leader_crash() {
     assert!(table.contains("operator accepted data loss by typing \"shop\"") && table.contains("SQL1 had"), "{table}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn coordinator_rejects_failover_confirmed_with_outdated_data_loss_estimate() {
-    let (world, _primary, target) = tokio::task::block_in_place(start);
+async fn assert_outdated_estimate_is_refused(world: &TestInstallation, target: &FakeAgent) {
     let identity = world.cluster.operator("operator", OperatorRole::Admin).expect("an identity");
     let plan_request = pb::PlanRequest {
         group: "shop".to_owned(),
@@ -184,21 +184,12 @@ async fn coordinator_rejects_failover_confirmed_with_outdated_data_loss_estimate
     other["name"] = json!("stock");
     now["databases"].as_array_mut().expect("a list").push(other);
     target.set_sample_data(now);
-    // Wait for two more polls. The coordinator polls again only after it has processed the previous response, so it
-    // then has the new sample.
-    let polls = target.sample_request_count();
-    tokio::task::block_in_place(|| {
-        eventually("the new sample has arrived", || {
-            if target.sample_request_count() >= polls + 2 {
-                Ok(())
-            } else {
-                Err(target.sample_request_count().to_string())
-            }
-        });
-    });
+    wait_for_polls(target, 2);
     let refused = refused("shop", estimate()).await;
     assert!(refused.starts_with("BTN-0172") && refused.contains("went back from 800 to 799"), "{refused}");
     assert!(refused.contains("stock was not in the earlier estimate"), "{refused}");
     assert!(target.orders().is_empty(), "nothing was forced");
-    tokio::task::block_in_place(|| drop((world, _primary, target)));
+
+    target.set_sample_data(replica_sample("SQL2", "SECONDARY", 800, "44"));
+    wait_for_polls(target, 2);
 }
