@@ -1,13 +1,12 @@
-//! Tests that coordinators and agents refuse to start with a corrupt or truncated data file.
+//! Tests that coordinators and agents refuse to start with a corrupt, truncated or otherwise unusable file.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
+use std::{fs, path::Path};
+
+use baton_system_tests::{TestInstallation, fault_target::ProcessUnderTest, procedure::HOSTS, small_disk::can_mount};
+
+use super::{
+    assert_caught_up, assert_recovered, finish_run, follower, invalid_configuration, lost_permission, start_gated_run,
 };
-
-use baton_system_tests::{TestInstallation, fault_target::ProcessUnderTest, procedure::HOSTS};
-
-use super::{assert_caught_up, assert_recovered, finish_run, follower, start_gated_run};
 
 /// A function that corrupts a file's contents.
 type CorruptionFn = fn(&[u8]) -> Vec<u8>;
@@ -52,49 +51,55 @@ fn assert_corruption_refused(
     fs::write(file, good).expect("written");
 }
 
-fn stop_cleanly(world: &mut TestInstallation, target: ProcessUnderTest<'_>, file: PathBuf) -> PathBuf {
+/// After a crash, the embedded database (redb) repairs the file, and must still reject other corruption. After a clean
+/// shutdown, it does not verify the file by default.
+fn assert_corruption_refused_after_clean_stop(
+    world: &mut TestInstallation,
+    target: ProcessUnderTest<'_>,
+    file: &Path,
+    expected: &[&str],
+) {
+    target.start(world);
+    world.wait_for_agents(&HOSTS);
     let status = target.stop(world);
     assert!(status.success(), "{status:?}: {}", target.log(world));
-    file
+    assert_corruption_refused(world, target, file, expected);
 }
 
 #[test]
-fn coordinator_with_corrupt_raft_log_exits_with_error() {
+fn process_with_unusable_files_exits_while_run_continues() {
+    let is_root = can_mount();
     let (mut world, run) = start_gated_run();
-    let number = follower(&world);
-    let target = ProcessUnderTest::Coordinator(number);
-    let file = world.cluster.coordinator_directory(number).join("data/log.redb");
-    // Kill the process to simulate a crash. At the next start, the embedded database (redb) repairs any damage from the
-    // crash. It must still reject other corruption.
-    target.kill(&mut world);
-    let expected = ["BTN-0163", &format!("c{}", number + 1), "corrupt", "docs/how-to/disaster-recovery.md"];
-    assert_corruption_refused(&mut world, target, &file, &expected);
-    // Also test after a clean shutdown. In that case, the embedded database (redb) does not verify the file by default.
-    target.start(&mut world);
+    invalid_configuration::assert_agent_refuses_to_start(&mut world, "db1");
+
+    let agent = ProcessUnderTest::Agent("app1");
+    let journal = world.cluster.agent_directory("app1").join("state/journal.redb");
+    let expected = ["BTN-0454", "corrupt", "docs/how-to/disaster-recovery.md"];
+    agent.kill(&mut world);
+    if is_root {
+        lost_permission::assert_read_only_file_refused(&mut world, agent, &journal, &["BTN-0451", "is writable"]);
+    }
+    assert_corruption_refused(&mut world, agent, &journal, &expected);
+    assert_eq!(world.lines("begun.first"), 1, "the task was not restarted");
+    assert_corruption_refused_after_clean_stop(&mut world, agent, &journal, &expected);
+    agent.start(&mut world);
     world.wait_for_agents(&HOSTS);
-    let file = stop_cleanly(&mut world, target, file);
-    assert_corruption_refused(&mut world, target, &file, &expected);
+
+    let number = follower(&world);
+    let name = format!("c{}", number + 1);
+    let coordinator = ProcessUnderTest::Coordinator(number);
+    let log = world.cluster.coordinator_directory(number).join("data/log.redb");
+    let expected = ["BTN-0163", &name, "corrupt", "docs/how-to/disaster-recovery.md"];
+    coordinator.kill(&mut world);
+    if is_root {
+        lost_permission::assert_read_only_file_refused(&mut world, coordinator, &log, &["BTN-0162", &name, "writable"]);
+    }
+    assert_corruption_refused(&mut world, coordinator, &log, &expected);
+    assert_corruption_refused_after_clean_stop(&mut world, coordinator, &log, &expected);
+    invalid_configuration::assert_coordinator_refuses_to_start(&mut world, number);
 
     finish_run(&world, &run);
-    target.start(&mut world);
+    coordinator.start(&mut world);
     assert_recovered(&mut world);
     assert_caught_up(&world, number, &run, "succeeded");
-}
-
-#[test]
-fn agent_with_corrupt_journal_exits_without_running_tasks() {
-    let (mut world, run) = start_gated_run();
-    let target = ProcessUnderTest::Agent("app1");
-    let file = world.cluster.agent_directory("app1").join("state/journal.redb");
-    target.kill(&mut world);
-    let expected = ["BTN-0454", "corrupt", "docs/how-to/disaster-recovery.md"];
-    assert_corruption_refused(&mut world, target, &file, &expected);
-    assert_eq!(world.lines("begun.first"), 1, "the task was not restarted");
-    target.start(&mut world);
-    world.wait_for_agents(&HOSTS);
-    let file = stop_cleanly(&mut world, target, file);
-    assert_corruption_refused(&mut world, target, &file, &expected);
-    target.start(&mut world);
-    world.wait_for_agents(&HOSTS);
-    finish_run(&world, &run);
 }

@@ -11,7 +11,9 @@ use baton_system_tests::{
 
 use serde_json::Value;
 
-use super::{assert_caught_up, assert_recovered, finish_run, follower, make_leader, start_gated_run};
+use super::{
+    assert_caught_up, assert_recovered, finish_run, follower, make_leader, retry, start_gated_run, start_next_run,
+};
 
 /// The size of the test file system. It is large enough for everything that a test writes before it fills the disk.
 const MEBIBYTES: u32 = 32;
@@ -52,61 +54,59 @@ fn has_description(world: &TestInstallation, text: &str) -> bool {
     })
 }
 
-/// `is_leader` selects whether the leader's or a follower's disk fills up.
-fn check_coordinator_disk_full(is_leader: bool) {
-    if !can_mount() {
-        return;
-    }
-    let (mut world, run) = start_gated_run();
-    let number = follower(&world);
+/// `is_leader` selects whether the leader's or a follower's disk fills up. The disk must outlive the installation.
+fn fill_disk_of_coordinator(world: &mut TestInstallation, run: &str, is_leader: bool) -> SizeLimitedTmpfs {
+    let number = follower(world);
     let target = ProcessUnderTest::Coordinator(number);
-    target.kill(&mut world);
+    target.kill(world);
     let data = world.cluster.coordinator_directory(number).join("data");
     let disk = SizeLimitedTmpfs::over(&data, MEBIBYTES);
-    target.start(&mut world);
+    target.start(world);
     world.wait_for_agents(&HOSTS);
     if is_leader {
-        make_leader(&world, number);
+        make_leader(world, number);
     }
 
     disk.fill();
-    let (last, acknowledged) = write_until_exit(&mut world, target);
+    let (last, acknowledged) = write_until_exit(world, target);
     let name = format!("c{}", number + 1);
     let file = data.join("log.redb").display().to_string();
-    target.expect_exit_with(&mut world, &["BTN-0164", &name, &file, "No space left on device", "free space"]);
+    target.expect_exit_with(world, &["BTN-0164", &name, &file, "No space left on device", "free space"]);
     assert!(acknowledged > 0, "the other coordinators acknowledged no write");
     // Restart with the disk still full, as systemd would. Either opening the log or the first write fails.
-    target
-        .restart_and_expect_exit_with(&mut world, &["BTN-016", &name, &file, "No space left on device", "free space"]);
+    target.restart_and_expect_exit_with(world, &["BTN-016", &name, &file, "No space left on device", "free space"]);
 
-    finish_run(&world, &run);
+    finish_run(world, run);
     disk.free();
-    target.start(&mut world);
-    assert_recovered(&mut world);
-    assert_caught_up(&world, number, &run, "succeeded");
+    target.start(world);
+    assert_recovered(world);
+    assert_caught_up(world, number, run, "succeeded");
     // Make the recovered coordinator the leader, to check that it has every write that the cluster acknowledged.
-    make_leader(&world, number);
-    assert!(has_description(&world, &last), "{last} was acknowledged");
-    drop(world);
-    drop(disk);
+    make_leader(world, number);
+    assert!(has_description(world, &last), "{last} was acknowledged");
+    disk
 }
 
 #[test]
-fn follower_with_full_disk_exits_and_run_continues() {
-    check_coordinator_disk_full(false);
-}
-
-#[test]
-fn agent_with_full_disk_reports_error_and_repeats_no_task() {
+fn full_disk_of_agent_or_follower_loses_and_repeats_nothing() {
     if !can_mount() {
         return;
     }
     let mut world = TestInstallation::start(&HOSTS);
+    let agent_disk = fill_disk_of_agent(&mut world);
+
+    let run = start_next_run(&world);
+    let follower_disk = fill_disk_of_coordinator(&mut world, &run, false);
+    drop((world, agent_disk, follower_disk));
+}
+
+/// Defines the group `shop`. The disk must outlive the installation.
+fn fill_disk_of_agent(world: &mut TestInstallation) -> SizeLimitedTmpfs {
     let target = ProcessUnderTest::Agent("app1");
-    target.kill(&mut world);
+    target.kill(world);
     let state = world.cluster.agent_directory("app1").join("state");
     let disk = SizeLimitedTmpfs::over(&state, MEBIBYTES);
-    target.start(&mut world);
+    target.start(world);
     world.wait_for_agents(&HOSTS);
     // Use many steps, so that their journal entries eventually fill the disk.
     let mut steps = String::from("runbook: many\nsteps:\n");
@@ -117,7 +117,7 @@ fn agent_with_full_disk_reports_error_and_repeats_no_task() {
              unless: {{ argv: [/bin/sh, -c, 'grep -qx {number} \"${{vars.files}}/many\"'] }} }}\n"
         );
     }
-    write(&world, "", &[("many", &steps), ("work", &super::work())]);
+    write(world, "", &[("many", &steps), ("work", &super::work())]);
     world.write("many", "");
     world.apply("shop");
     disk.fill();
@@ -125,14 +125,14 @@ fn agent_with_full_disk_reports_error_and_repeats_no_task() {
     let file = state.join("journal.redb").display().to_string();
     // Two outcomes are valid, depending on which write hits the full disk first. If it is a journal write, the agent
     // exits. If it is a task's output, the task fails. In both cases the error must suggest a fix.
-    let ended = eventually("the agent ends, or the run halts", || match target.exit_status(&mut world) {
+    let ended = eventually("the agent ends, or the run halts", || match target.exit_status(world) {
         Some(_) => Ok(true),
         None if world.summary(&run).is_ok_and(|summary| summary["phase"] == "halted") => Ok(false),
-        None => Err(target.log(&world)),
+        None => Err(target.log(world)),
     });
     if ended {
-        target.wait_for_log_line(&world, 0, &["BTN-0451", &file, "No space left on device", "not full"]);
-        target.restart_and_expect_exit_with(&mut world, &["BTN-0451", &file, "No space left on device", "not full"]);
+        target.wait_for_log_line(world, 0, &["BTN-0451", &file, "No space left on device", "not full"]);
+        target.restart_and_expect_exit_with(world, &["BTN-0451", &file, "No space left on device", "not full"]);
     } else {
         let view = world.show(&run);
         let faults: Vec<&Value> = view["steps"]
@@ -155,24 +155,23 @@ fn agent_with_full_disk_reports_error_and_repeats_no_task() {
 
     disk.free();
     if !ended {
-        let output = world.baton(&["retry", &run]);
-        assert_eq!(output.code, 0, "{output:?}");
+        retry(world, &run);
     }
     // A journal write can also end the agent just after the run has halted.
     eventually("the run succeeds", || {
-        if target.exit_status(&mut world).is_some() {
-            target.start(&mut world);
+        if target.exit_status(world).is_some() {
+            target.start(world);
         }
         match world.summary(&run).is_ok_and(|summary| summary["phase"] == "succeeded") {
             true => Ok(()),
-            false => Err(target.log(&world)),
+            false => Err(target.log(world)),
         }
     });
     let lines = world.read("many");
     let numbers: Vec<usize> = lines.lines().map(|line| line.parse().expect("a number")).collect();
     assert_eq!(numbers, (0..60).collect::<Vec<_>>(), "each line once, {before} of them before the disk was freed");
-    drop(world);
-    drop(disk);
+    world.wait_for_agents(&HOSTS);
+    disk
 }
 
 mod long {
@@ -180,6 +179,11 @@ mod long {
 
     #[test]
     fn leader_with_full_disk_exits_and_new_leader_continues_run() {
-        check_coordinator_disk_full(true);
+        if !can_mount() {
+            return;
+        }
+        let (mut world, run) = start_gated_run();
+        let disk = fill_disk_of_coordinator(&mut world, &run, true);
+        drop((world, disk));
     }
 }

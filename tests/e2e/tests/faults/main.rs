@@ -14,6 +14,7 @@ use serde_json::Value;
 mod damaged_file;
 mod descriptors;
 mod full_disk;
+mod invalid_configuration;
 mod invalid_messages;
 mod lost_permission;
 mod unauthenticated;
@@ -39,9 +40,25 @@ fn work() -> String {
 fn start_gated_run() -> (TestInstallation, String) {
     let world = TestInstallation::start(&HOSTS);
     define(&world, &[("work", &work())]);
+    let run = start_next_run(&world);
+    (world, run)
+}
+
+/// Closes the gates that an earlier run has passed, and starts a run that blocks in its first step.
+fn start_next_run(world: &TestInstallation) -> String {
+    for gate in ["first", "second", "third"] {
+        let files = ["begun", "go", "effect"].map(|kind| world.path(&format!("{kind}.{gate}")));
+        files.iter().filter(|file| file.exists()).for_each(|file| std::fs::remove_file(file).expect("removed"));
+    }
+
     let run = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("first", 1);
-    (world, run)
+    run
+}
+
+fn retry(world: &TestInstallation, run: &str) {
+    let output = world.baton(&["retry", run]);
+    assert_eq!(output.code, 0, "{output:?}");
 }
 
 /// Releases all blocking steps and waits for the run to succeed. Every step must take effect exactly once.

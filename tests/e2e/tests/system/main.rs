@@ -5,7 +5,6 @@ mod audit_trail;
 mod authority;
 mod clocks;
 mod crashes;
-mod damage;
 mod dns_add_on;
 mod first_step;
 mod named_groups;

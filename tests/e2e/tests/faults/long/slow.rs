@@ -11,10 +11,14 @@ use std::{
 };
 
 use baton_lab::processes::{PidWithStartTime, signal};
-use baton_system_tests::{WAIT_TIMEOUT, eventually, fault_target::ProcessUnderTest};
+use baton_system_tests::{
+    TestInstallation, WAIT_TIMEOUT, eventually,
+    fault_target::ProcessUnderTest,
+    procedure::{HOSTS, define},
+};
 use rustix::process::Signal;
 
-use crate::{assert_caught_up, assert_recovered, finish_run, follower, start_gated_run};
+use crate::{assert_caught_up, assert_recovered, finish_run, follower, start_next_run, work};
 
 /// Slows a process down by repeatedly suspending and resuming it, until this value is dropped.
 struct ProcessThrottle {
@@ -69,25 +73,25 @@ impl Drop for ProcessThrottle {
 /// a hundred times as long.
 const TIME_SLICES: [Duration; 2] = [Duration::from_millis(15), Duration::from_millis(1)];
 
-fn check_throttled_coordinator(is_leader: bool, awake: Duration) {
-    let (mut world, run) = start_gated_run();
+fn check_throttled_coordinator(world: &mut TestInstallation, is_leader: bool, awake: Duration) {
+    let run = start_next_run(world);
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-    let number = if is_leader { leader } else { follower(&world) };
+    let number = if is_leader { leader } else { follower(world) };
     let process = world.cluster.coordinator_process(number).expect("the coordinator is running");
     let throttle = ProcessThrottle::start(process, awake);
     throttle.wait_until_throttled();
     // Operator commands are accepted, and the run continues.
-    let view = finish_run(&world, &run);
+    let view = finish_run(world, &run);
     let history = view["history"].to_string();
     let output = world.baton(&["status"]);
     assert_eq!(output.code, 0, "{output:?}");
     throttle.end();
     eventually("the throttled coordinator is still running", || {
         let target = ProcessUnderTest::Coordinator(number);
-        if target.exit_status(&mut world).is_none() { Ok(()) } else { Err(target.log(&world)) }
+        if target.exit_status(world).is_none() { Ok(()) } else { Err(target.log(world)) }
     });
-    assert_recovered(&mut world);
-    assert_caught_up(&world, number, &run, "succeeded");
+    assert_recovered(world);
+    assert_caught_up(world, number, &run, "succeeded");
     let tasks =
         view["steps"].as_array().expect("steps").iter().flat_map(|step| step["tasks"].as_array().expect("tasks"));
     for task in tasks {
@@ -96,16 +100,11 @@ fn check_throttled_coordinator(is_leader: bool, awake: Duration) {
 }
 
 #[test]
-fn slow_follower_does_not_block_run() {
-    TIME_SLICES.into_iter().for_each(|awake| check_throttled_coordinator(false, awake));
-}
+fn slow_coordinator_does_not_block_run() {
+    let mut world = TestInstallation::start(&HOSTS);
+    define(&world, &[("work", &work())]);
 
-#[test]
-fn run_completes_when_slow_leader_misses_heartbeats() {
-    check_throttled_coordinator(true, TIME_SLICES[0]);
-}
-
-#[test]
-fn slow_leader_with_timely_heartbeats_does_not_block_run() {
-    check_throttled_coordinator(true, TIME_SLICES[1]);
+    for is_leader in [false, true] {
+        TIME_SLICES.into_iter().for_each(|awake| check_throttled_coordinator(&mut world, is_leader, awake));
+    }
 }
