@@ -26,7 +26,7 @@ use tonic::{
     transport::Channel,
 };
 
-use super::{assert_recovered, finish_run, start_gated_run};
+use super::{assert_recovered, misuse, start_gated_run, unauthenticated};
 
 /// Longer than any message that a coordinator accepts.
 const TOO_LONG: usize = 17 * 1024 * 1024;
@@ -203,31 +203,37 @@ struct InvalidAgentMessageFixture {
 
 /// Starts a run that does not need `db1`, and stops that agent so that the test can use its certificate.
 fn set_up() -> InvalidAgentMessageFixture {
+    unauthenticated::raise_open_files();
     let (mut world, run) = start_gated_run();
     world.cluster.kill_agent("db1");
     let identity = world.cluster.agent_identity("db1");
     InvalidAgentMessageFixture { world, run, identity }
 }
 
-/// Checks that no process has exited, the run completes, and the host's real agent can reconnect.
-fn assert_unaffected(InvalidAgentMessageFixture { mut world, run, .. }: InvalidAgentMessageFixture) {
+/// Checks that no process has exited, and the host's real agent can reconnect.
+fn assert_unaffected(InvalidAgentMessageFixture { mut world, .. }: InvalidAgentMessageFixture) {
     for number in 0..world.cluster.coordinator_count() {
         let log = ProcessUnderTest::Coordinator(number).log(&world);
         assert!(!log.contains("panicked"), "{log}");
     }
-    finish_run(&world, &run);
     ProcessUnderTest::Agent("db1").start(&mut world);
     assert_recovered(&mut world);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn invalid_messages_are_rejected_without_effect() {
+async fn misbehaving_clients_are_rejected_while_run_continues() {
     let fixture = tokio::task::block_in_place(set_up);
+    misuse::assert_services_reject_wrong_kind(&fixture.world).await;
+    misuse::assert_report_for_other_host_is_rejected(&fixture.world, &fixture.run).await;
     assert_invalid_requests_are_rejected(&fixture).await;
     assert_invalid_messages_close_session(&fixture).await;
-    // This part is last, because the coordinator remembers the extreme values of its heartbeat.
+    // This is the last forged session, because the coordinator remembers the extreme values of its heartbeat.
     assert_unsolicited_messages_are_ignored(&fixture).await;
-    tokio::task::block_in_place(|| assert_unaffected(fixture));
+
+    tokio::task::block_in_place(|| {
+        unauthenticated::assert_clients_are_rejected_while_run_continues(&fixture.world, &fixture.run);
+        assert_unaffected(fixture);
+    });
 }
 
 async fn assert_invalid_messages_close_session(fixture: &InvalidAgentMessageFixture) {

@@ -17,6 +17,7 @@ mod full_disk;
 mod invalid_configuration;
 mod invalid_messages;
 mod lost_permission;
+mod misuse;
 mod unauthenticated;
 
 mod long {

@@ -16,14 +16,14 @@ use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, fault_target::ProcessUn
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 
-use super::{assert_recovered, finish_run, start_gated_run};
+use super::finish_run;
 
 const UNAUTHENTICATED_CLIENTS: usize = 1000;
 /// The number of threads that perform TLS handshakes concurrently. All clients open their TCP connections beforehand.
 const THREADS: usize = 25;
 
 /// Raises the open file limit to allow a thousand connections. The coordinator inherits the limit from the test.
-fn raise_open_files() {
+pub fn raise_open_files() {
     let now = getrlimit(Resource::Nofile);
     let wanted = now.maximum.map_or(8192, |maximum| maximum.min(8192));
     if now.current.is_some_and(|current| current < wanted) {
@@ -57,16 +57,14 @@ fn open_idle_connections(world: &TestInstallation, number: usize) -> Vec<TcpStre
     (0..UNAUTHENTICATED_CLIENTS).map(|_| one()).collect()
 }
 
-#[test]
-fn thousand_unauthenticated_clients_are_rejected_while_run_continues() {
-    raise_open_files();
-    let (mut world, run) = start_gated_run();
+/// Finishes the run, which waits at its first gate.
+pub fn assert_clients_are_rejected_while_run_continues(world: &TestInstallation, run: &str) {
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
     let target = ProcessUnderTest::Coordinator(leader);
     let (config, name) =
-        (anonymous(&world), ServerName::IpAddress(world.cluster.coordinator_address(leader).ip().into()));
-    let log = target.log(&world).len();
-    let streams = open_idle_connections(&world, leader);
+        (anonymous(world), ServerName::IpAddress(world.cluster.coordinator_address(leader).ip().into()));
+    let log = target.log(world).len();
+    let streams = open_idle_connections(world, leader);
     let refused = AtomicUsize::new(0);
     thread::scope(|scope| {
         let mut parts: Vec<Vec<TcpStream>> = (0..THREADS).map(|_| Vec::new()).collect();
@@ -94,9 +92,8 @@ fn thousand_unauthenticated_clients_are_rejected_while_run_continues() {
         }
     });
     assert_eq!(refused.load(Ordering::Relaxed), UNAUTHENTICATED_CLIENTS);
-    finish_run(&world, &run);
-    let log = target.log(&world)[log..].to_owned();
+    finish_run(world, run);
+    let log = target.log(world)[log..].to_owned();
     let logged = log.lines().filter(|line| line.contains("BTN-0301")).count();
     assert!(logged > 0, "the log must give the reason for the rejections: {log}");
-    assert_recovered(&mut world);
 }

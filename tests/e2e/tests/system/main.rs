@@ -16,7 +16,6 @@ mod skipped_hosts;
 mod supersession;
 mod loss;
 mod members;
-mod misuse;
 mod moved_plans;
 mod newer_entry;
 mod notifications;

@@ -2,30 +2,17 @@
 
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::{
-    self as pb, agent_sessions_client::AgentSessionsClient, from_agent::Message as Up, operator_client::OperatorClient,
+    self as pb, agent_sessions_client::AgentSessionsClient, from_agent::Message as Up,
     raft_peer_client::RaftPeerClient, to_agent::Message as Down,
 };
 use baton_system_tests::{
     TestInstallation,
     calls::{channel, format_error, operator, plan_request},
-    procedure::{HOSTS, define, gate},
 };
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::Code;
 
-fn work() -> String {
-    format!("runbook: work\nsteps:\n  - {}", gate("app", "work"))
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn certificate_of_wrong_kind_or_host_is_refused() {
-    let mut world = TestInstallation::start(&HOSTS);
-    define(&world, &[("work", &work())]);
-    assert_services_reject_wrong_kind(&world).await;
-    assert_report_for_other_host_is_rejected(&mut world).await;
-}
-
-async fn assert_services_reject_wrong_kind(world: &TestInstallation) {
+pub async fn assert_services_reject_wrong_kind(world: &TestInstallation) {
     let agent = world.cluster.agent_identity("app1");
     let admin = world.cluster.operator("operator", OperatorRole::Admin).expect("an identity");
     let coordinator = world.cluster.coordinator_directory(1).join("identity");
@@ -74,11 +61,8 @@ async fn assert_services_reject_wrong_kind(world: &TestInstallation) {
     assert!(term.as_u64().is_some_and(|term| term > 0), "{term}");
 }
 
-async fn assert_report_for_other_host_is_rejected(world: &mut TestInstallation) {
-    let run = world.start_run(&["run", "shop", "work"]);
-    world.wait_for_gate("work", 1);
-    // A client with db1's certificate claims that app1's task has finished.
-    world.cluster.kill_agent("db1");
+/// A client with the certificate of the stopped agent db1 claims that the run's task on app1 has finished.
+pub async fn assert_report_for_other_host_is_rejected(world: &TestInstallation, run: &str) {
     let leader = world.cluster.leader().expect("a leader");
     let identity = world.cluster.agent_identity("db1");
     let mut client = AgentSessionsClient::new(channel(&world.cluster, leader, &identity));
@@ -88,7 +72,7 @@ async fn assert_report_for_other_host_is_rejected(world: &mut TestInstallation) 
     let mut down = client.session(ReceiverStream::new(messages)).await.expect("the session is accepted").into_inner();
     let welcome = down.next().await.expect("a message").expect("a message");
     assert!(matches!(welcome.message, Some(Down::Welcome(_))), "{welcome:?}");
-    let task = pb::TaskId { run: run.clone(), step: "1".into(), host: "app1".into(), attempt: 1 };
+    let task = pb::TaskId { run: run.to_owned(), step: "1".into(), host: "app1".into(), attempt: 1 };
     let report = serde_json::json!({ "outcome": "changed", "summary": "forged", "started": 1, "ended": 2 });
     let fence = pb::Fence { generation: 1, term: 1, index: 1 };
     let finished =
@@ -103,12 +87,6 @@ async fn assert_report_for_other_host_is_rejected(world: &mut TestInstallation) 
     assert_eq!(ended.code(), Code::PermissionDenied, "{ended:?}");
     let expected = format_error(&ended);
     assert!(expected.starts_with("BTN-0144") && expected.contains("db1") && expected.contains("app1"), "{expected}");
-    let view = world.show(&run);
+    let view = world.show(run);
     assert_eq!(view["steps"][0]["tasks"][0]["state"], "running", "{view}");
-    world.release("work");
-    world.wait_for_end(&run, "succeeded");
-    assert_eq!(world.effects("work"), 1);
-    // Compile-time check that `operator` returns an `OperatorClient`, the same client type that real operators use.
-    let _: OperatorClient<_> =
-        operator(&world.cluster, &world.cluster.operator("operator", OperatorRole::Admin).expect("it"));
 }
