@@ -292,12 +292,18 @@ fn stale_plan_is_rejected_with_description_of_the_difference() {
         })),
         "BTN-0102"
     );
-    fixture.start(vec![vec![action_step("1", &["h1"])]]);
-    let plan = Box::new(good.clone());
-    assert_eq!(
-        code(&fixture.propose(LogCommand::StartRun { plan, digest: good.digest(), acceptance: None, cause: None })),
-        "BTN-0101"
-    );
+}
+
+#[test]
+fn second_run_on_busy_group_is_refused() {
+    let mut fixture = EngineFixture::new();
+    let plan = fixture.plan(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+
+    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+    let ProposalResult::Refused { fault } = fixture.propose(start) else { panic!("the second run has started") };
+    assert_eq!(fault.code, "BTN-0101");
+    assert!(fault.remedy.contains(&format!("baton watch {run}")), "{fault}");
     assert_eq!(code(&fixture.propose(LogCommand::RemoveGroup { group: group() })), "BTN-0101");
 }
 

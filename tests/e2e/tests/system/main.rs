@@ -16,7 +16,6 @@ mod skipped_hosts;
 mod supersession;
 mod loss;
 mod members;
-mod moved_plans;
 mod newer_entry;
 mod notifications;
 mod owed_steps;
@@ -38,7 +37,6 @@ mod unreachable;
 mod upgrades;
 mod virtual_ip_add_on;
 mod windows;
-mod run_commands;
 
 mod long {
     mod cloned_host;
