@@ -31,6 +31,7 @@ use crate::{
 };
 
 mod host_isolation;
+mod outdated_state;
 mod refusals;
 
 type TestOperatorClient = OperatorClient<Channel>;
