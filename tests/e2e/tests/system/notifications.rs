@@ -46,11 +46,8 @@ fn ids(notifications: &[Value]) -> BTreeMap<String, BTreeSet<String>> {
     ids
 }
 
-#[test]
-fn notifications_reach_every_channel_despite_leader_crash() {
-    let mut world = TestInstallation::start(&[]);
-    allow_programs(&mut world);
-    define(&world, &[("work", WORK)]);
+fn check_delivery_despite_leader_crash(world: &mut TestInstallation) {
+    define(world, &[("work", WORK)]);
     let (posted, mailed, responds) =
         (ReceivedMessages::default(), ReceivedMessages::default(), Arc::new(AtomicBool::new(false)));
     let (page, mail) =
@@ -104,26 +101,35 @@ fn notifications_reach_every_channel_despite_leader_crash() {
     });
 }
 
-#[test]
-fn doctor_requires_a_passed_test_of_each_channel() {
-    let mut world = TestInstallation::start(&[]);
+fn doctor(world: &TestInstallation) -> String {
+    world.baton(&["doctor"]).stdout
+}
+
+/// Tests the channel `chat`, which fails at first and passes in the end.
+fn check_doctor_requires_passed_test(world: &TestInstallation) {
     let port = webhook_server(Ipv4Addr::LOCALHOST, ReceivedMessages::default(), Arc::new(AtomicBool::new(true)));
-    let apply = |world: &TestInstallation, url: &str| {
+    let apply = |url: &str| {
         world.write("notices.yaml", &format!("notices: test\nchannels:\n  chat: {{ webhook: \"{url}\" }}\n"));
         world.apply("notices");
     };
-    let doctor = |world: &TestInstallation| world.baton(&["doctor"]).stdout;
 
-    apply(&world, "${secret('never-stored')}");
+    apply("${secret('never-stored')}");
     assert_eq!(world.baton(&["notifications", "test", "chat"]).code, 1);
-    assert!(doctor(&world).contains("channel chat has failed its last test"), "{}", doctor(&world));
+    assert!(doctor(world).contains("channel chat has failed its last test"), "{}", doctor(world));
 
-    apply(&world, &format!("http://127.0.0.1:{port}/"));
-    assert!(doctor(&world).contains("channel chat has not been tested"), "{}", doctor(&world));
-
+    apply(&format!("http://127.0.0.1:{port}/"));
+    assert!(doctor(world).contains("channel chat has not been tested"), "{}", doctor(world));
     assert_eq!(world.baton(&["notifications", "test", "chat"]).code, 0);
-    let leader = world.cluster.leader().expect("a leader");
-    world.cluster.kill_coordinator(leader);
+}
+
+#[test]
+fn channel_tests_and_notifications_survive_coordinator_crashes() {
+    let mut world = TestInstallation::start(&[]);
+    check_doctor_requires_passed_test(&world);
+
+    allow_programs(&mut world);
     let report = doctor(&world);
-    assert!(report.contains("notifications") && !report.contains("channel chat"), "{report}");
+    assert!(report.contains("notifications") && !report.contains("channel chat"), "after a restart: {report}");
+
+    check_delivery_despite_leader_crash(&mut world);
 }
