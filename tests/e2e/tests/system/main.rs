@@ -18,7 +18,6 @@ mod loss;
 mod members;
 mod newer_entry;
 mod notifications;
-mod owed_steps;
 mod passwords;
 mod quorum;
 mod real_loss;
