@@ -19,6 +19,7 @@ mod members;
 mod newer_entry;
 mod notifications;
 mod passwords;
+mod peer_checks;
 mod quorum;
 mod real_loss;
 mod recovery;
@@ -32,10 +33,8 @@ mod site_moves;
 mod stale_orders;
 mod stale_status;
 mod stalled_disk;
-mod unreachable;
 mod upgrades;
 mod virtual_ip_add_on;
-mod windows;
 
 mod long {
     mod cloned_host;
