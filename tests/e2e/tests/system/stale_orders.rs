@@ -1,5 +1,5 @@
-//! Tests a coordinator leader that is paused while another leader is elected. When the old leader resumes, it must not
-//! repeat a task or start one late.
+//! Tests a leader that is paused during an election, and an agent that is paused during an abort. When they resume,
+//! they must not repeat a task or start one late.
 
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT, eventually,
@@ -7,18 +7,14 @@ use baton_system_tests::{
 };
 use rustix::process::Signal;
 
-fn runbook() -> String {
-    format!(
-        "runbook: work\nsteps:\n  - name: First\n    {}  - name: Second\n    {}",
-        gate("app", "first"),
-        gate("new.database", "second").replace("new.database", "host:db2")
-    )
+fn define_gates(world: &TestInstallation, first: &str, second: &str) {
+    let steps =
+        format!("  - name: First\n    {}  - name: Second\n    {}", gate("app", first), gate("host:db2", second));
+    define(world, &[("work", &format!("runbook: work\nsteps:\n{steps}"))]);
 }
 
-#[test]
-fn paused_former_leader_does_not_repeat_tasks_when_it_resumes() {
-    let world = TestInstallation::start(&HOSTS);
-    define(&world, &[("work", &runbook())]);
+fn check_paused_leader_repeats_no_task(world: &TestInstallation) {
+    define_gates(world, "first", "second");
     let run = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("first", 1);
     let paused = world.cluster.leader().expect("a leader");
@@ -47,12 +43,10 @@ fn paused_former_leader_does_not_repeat_tasks_when_it_resumes() {
     world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
 }
 
-#[test]
-fn abort_command_cancels_task_of_frozen_agent() {
-    let world = TestInstallation::start(&HOSTS);
-    define(&world, &[("work", &runbook())]);
+fn check_abort_cancels_task_of_frozen_agent(world: &TestInstallation) {
+    define_gates(world, "third", "fourth");
     let run = world.start_run(&["run", "shop", "work"]);
-    world.wait_for_gate("first", 1);
+    world.wait_for_gate("third", 1);
     assert!(world.cluster.signal_agent("app1", Signal::STOP));
     let output = world.baton(&["abort", &run, "--reason", "a test"]);
     assert_eq!(output.code, 0, "{output:?}");
@@ -62,10 +56,18 @@ fn abort_command_cancels_task_of_frozen_agent() {
     assert!(world.cluster.signal_agent("app1", Signal::CONT));
     let view = world.wait_for_end(&run, "aborted");
     // The run was aborted while its command was blocked. Unblock the command now, to check that it never takes effect.
-    world.release("first");
+    world.release("third");
     let next = world.start_run(&["run", "shop", "work"]);
-    world.wait_for_gate("second", 1);
-    world.release("second");
+    world.wait_for_gate("fourth", 1);
+    world.release("fourth");
     world.wait_for_end(&next, "succeeded");
-    assert_eq!((world.lines("begun.first"), world.effects("first")), (2, 1), "{view}");
+    assert_eq!((world.lines("begun.third"), world.effects("third")), (2, 1), "{view}");
+}
+
+#[test]
+fn paused_leader_or_agent_neither_repeats_nor_revives_tasks() {
+    let world = TestInstallation::start(&HOSTS);
+    check_paused_leader_repeats_no_task(&world);
+    world.wait_for_agents(&HOSTS);
+    check_abort_cancels_task_of_frozen_agent(&world);
 }
