@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{Read as _, Write as _},
     net::TcpStream,
+    path::Path,
     process::Child,
     time::{Duration, Instant},
 };
@@ -82,10 +83,19 @@ fn assert_c3_shows_stale_status(world: &TestInstallation) {
 }
 
 #[test]
-fn follower_shows_stale_status_also_after_its_restart() {
+fn follower_shows_stale_status_only_without_a_quorum() {
     let mut world = start(0);
+    check_status_waits_for_election(&world);
+
+    make_leader(&world, 0);
+    let revoked = world.cluster.operator("eva", OperatorRole::Viewer).expect("an identity");
+    world.write("access.yaml", "access: { team: { role: viewer, groups: ['test-*'] } }\n");
+    world.apply("access");
+    assert_eq!(world.baton(&["revoke", "operator/eva", "--reason", "a test"]).code, 0);
+    wait_for_replication(&world);
     [0, 1].into_iter().for_each(|number| world.cluster.kill_coordinator(number));
     assert_c3_shows_stale_status(&world);
+    check_stale_status_is_opt_in_and_obeys_access_rules(&world, &revoked);
 
     world.cluster.kill_coordinator(2);
     world.cluster.start_coordinator(&world.registry, 2).expect("started");
@@ -114,20 +124,11 @@ fn http_get(host: &str, path: &str) -> String {
     response
 }
 
-#[test]
-fn stale_status_is_opt_in_and_obeys_access_rules() {
-    let mut world = start(0);
-    let revoked = world.cluster.operator("eva", OperatorRole::Viewer).expect("an identity");
-    world.write("access.yaml", "access: { team: { role: viewer, groups: ['test-*'] } }\n");
-    world.apply("access");
-    assert_eq!(world.baton(&["revoke", "operator/eva", "--reason", "a test"]).code, 0);
-    wait_for_replication(&world);
-    [0, 1].into_iter().for_each(|number| world.cluster.kill_coordinator(number));
-
+fn check_stale_status_is_opt_in_and_obeys_access_rules(world: &TestInstallation, revoked: &Path) {
     let limited = world.baton_as("team", OperatorRole::Viewer, &["status", "-o", "json"]).document();
     assert_eq!((&limited["stale"]["coordinator"], &limited["groups"]), (&json!("c3"), &json!([])));
     for refused in
-        [world.baton_as("team", OperatorRole::Viewer, &["status", "shop"]), world.baton_with(&revoked, &["status"])]
+        [world.baton_as("team", OperatorRole::Viewer, &["status", "shop"]), world.baton_with(revoked, &["status"])]
     {
         assert_eq!((refused.code, refused.stdout.as_str()), (5, ""), "{refused:?}");
     }
@@ -143,9 +144,7 @@ fn stale_status_is_opt_in_and_obeys_access_rules() {
     });
 }
 
-#[test]
-fn status_is_current_after_the_loss_of_only_the_leader() {
-    let world = start(0);
+fn check_status_waits_for_election(world: &TestInstallation) {
     eventually("the status waits for an election", || {
         let leader = world.cluster.leader().map_err(|error| format!("{error:#}"))?;
         assert!(world.cluster.signal_coordinator(leader, Signal::STOP));
