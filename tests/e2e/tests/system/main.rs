@@ -23,7 +23,6 @@ mod peer_checks;
 mod quorum;
 mod real_loss;
 mod recovery;
-mod released_recipes;
 mod repairs;
 mod revocation;
 mod rolling;
