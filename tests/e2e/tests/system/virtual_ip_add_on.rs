@@ -42,8 +42,8 @@ fn wait_for_output(namespace: &File, arguments: &str, expected: &str) {
     });
 }
 
-/// Runs `test` with the namespaces of the primary, which has the address, and of its neighbor.
-fn with_assigned_address(test: impl FnOnce(&TestInstallation, &File, &File)) {
+#[test]
+fn virtual_ip_stays_assigned_and_announced() {
     if !rustix::process::geteuid().is_root() {
         assert!(std::env::var_os("CI").is_none(), "network namespaces need root");
         eprintln!("NOT TRIED: network namespaces need root");
@@ -74,39 +74,33 @@ vars: {{ virtual_ip: {ADDRESS} }}
     );
     world.write("orders.yaml", &group);
     world.apply("orders");
-    test(&world, &host, &neighbor);
+
+    check_neighbor_gets_another_announcement(&neighbor);
+    check_duplicate_address_raises_alert(&world, &host, &neighbor);
+    check_repair_restores_removed_address(&world, &host);
 }
 
-#[test]
-fn repair_restores_a_removed_address() {
-    with_assigned_address(|world, host, _| {
-        world.json(&["auto", "pause", "orders", "--reason", "to see the alert"]);
-        ip(host, &format!("address del {ADDRESS} dev eth0"));
-        wait_for_alert(world, "virtual-ip", "10.0.0.10 is not assigned");
-        world.json(&["auto", "resume", "orders", "--reason", "a test"]);
-        wait_for_output(host, "address show eth0", ADDRESS);
-        wait_for_no_alert(world, "virtual-ip");
-    });
+fn check_neighbor_gets_another_announcement(neighbor: &File) {
+    for _ in 0..2 {
+        ip(neighbor, "neighbor replace 10.0.0.10 lladdr 02:00:00:00:00:99 nud stale dev eth0");
+        wait_for_output(neighbor, "neighbor show 10.0.0.10", HOST_MAC);
+    }
 }
 
-#[test]
-fn neighbor_that_missed_the_announcement_gets_another() {
-    with_assigned_address(|_, _, neighbor| {
-        for _ in 0..2 {
-            ip(neighbor, "neighbor replace 10.0.0.10 lladdr 02:00:00:00:00:99 nud stale dev eth0");
-            wait_for_output(neighbor, "neighbor show 10.0.0.10", HOST_MAC);
-        }
-    });
+fn check_duplicate_address_raises_alert(world: &TestInstallation, host: &File, neighbor: &File) {
+    ip(neighbor, &format!("address add {ADDRESS} dev eth0"));
+    wait_for_alert(world, "virtual-ip", "in use by another machine");
+    ip(neighbor, &format!("address del {ADDRESS} dev eth0"));
+    wait_for_no_alert(world, "virtual-ip");
+    wait_for_output(host, "address show eth0", ADDRESS);
+    assert_eq!(world.json(&["runs", "orders"]), serde_json::json!([]), "no repair can remove a duplicate");
 }
 
-#[test]
-fn second_machine_with_the_address_raises_alert() {
-    with_assigned_address(|world, host, neighbor| {
-        ip(neighbor, &format!("address add {ADDRESS} dev eth0"));
-        wait_for_alert(world, "virtual-ip", "in use by another machine");
-        ip(neighbor, &format!("address del {ADDRESS} dev eth0"));
-        wait_for_no_alert(world, "virtual-ip");
-        wait_for_output(host, "address show eth0", ADDRESS);
-        assert_eq!(world.json(&["runs", "orders"]), serde_json::json!([]), "no repair can remove a duplicate");
-    });
+fn check_repair_restores_removed_address(world: &TestInstallation, host: &File) {
+    world.json(&["auto", "pause", "orders", "--reason", "to see the alert"]);
+    ip(host, &format!("address del {ADDRESS} dev eth0"));
+    wait_for_alert(world, "virtual-ip", "10.0.0.10 is not assigned");
+    world.json(&["auto", "resume", "orders", "--reason", "a test"]);
+    wait_for_output(host, "address show eth0", ADDRESS);
+    wait_for_no_alert(world, "virtual-ip");
 }
