@@ -16,26 +16,26 @@ mod skipped_hosts;
 mod supersession;
 mod loss;
 mod members;
-mod newer_entry;
 mod notifications;
 mod passwords;
 mod peer_checks;
-mod quorum;
-mod real_loss;
 mod recovery;
 mod repairs;
 mod revocation;
-mod rolling;
 mod routes;
 mod secrets;
 mod site_moves;
 mod stale_orders;
 mod stale_status;
-mod stalled_disk;
 mod upgrades;
 mod virtual_ip_add_on;
 
 mod long {
     mod cloned_host;
     mod mixed;
+    mod newer_entry;
+    mod quorum;
+    mod real_loss;
+    mod rolling;
+    mod stalled_disk;
 }

@@ -16,7 +16,7 @@ use baton_system_tests::{
 };
 use serde_json::Value;
 
-use crate::rolling::{current_binaries, older_binaries, restart_with_binaries, wait_for_rejoin};
+use super::rolling::{current_binaries, older_binaries, restart_with_binaries, wait_for_rejoin};
 
 /// Checks that the cluster has quorum, by changing the group and running a step on a host.
 fn assert_cluster_works(world: &TestInstallation, turn: &mut u32) {
