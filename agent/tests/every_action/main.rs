@@ -62,6 +62,7 @@ mod mysql;
 mod pg;
 mod pg_commits;
 mod pg_discard;
+mod pg_healing;
 mod pg_leftovers;
 mod pg_rehearse;
 mod pg_unreplicated;
