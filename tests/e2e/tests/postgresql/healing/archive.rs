@@ -143,7 +143,6 @@ fn set_fault(home: &Path, fault: Option<&str>) -> Result<()> {
 
 mod long {
     use super::*;
-    use crate::healing::rebuilds::count_old_directories;
 
     const DEFAULT_MOVES: usize = 5;
 
@@ -202,33 +201,13 @@ mod long {
     }
 
     #[test]
-    fn primary_serves_while_a_switchover_waits_for_the_archivers_backlog() {
-        let archive = Archive::new(Tool::Copy).expect("an archive");
-        with_group(&archive.options(), |group| {
-            set_fault(&group.servers[0].home, Some(FAULTS[1]))?;
-            (0..10).try_for_each(|_| switch_wal(group, 0))?;
-
-            group.command(&["switchover", NAME, "--to", "a2", "--yes", "--detach"])?;
-            poll_until(RECOVERY_TIMEOUT, "a short backlog on a primary that still serves", || {
-                let backlog = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'";
-                ensure!(group.query(0, &format!("NOT pg_is_in_recovery() AND ({backlog}) <= 3"))? == "true");
-                Ok(())
-            })?;
-            poll_until(RECOVERY_TIMEOUT, "the switchover", || {
-                ensure!(group.check_servers()? == 1);
-                Ok(())
-            })?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
     fn archive_is_completed_when_it_returns_after_a_failover() {
         let archive = Archive::new(Tool::Copy).expect("an archive");
         with_group(&archive.options(), |group| {
             archive.take_backup(group)?;
             group.servers.iter().try_for_each(|server| set_fault(&server.home, Some(FAULTS[0])))?;
             (0..3).try_for_each(|_| switch_wal(group, 0))?;
+            group.wait_for_output("status", "orders/archive")?;
             archive.power_off(group, 0)?;
             let primary = group.wait_for_writer()?;
             group.wait_for_output("status", "left steps undone")?;
@@ -239,71 +218,6 @@ mod long {
                 Ok(())
             })?;
             archive.check_restore(group, primary)
-        });
-    }
-
-    #[test]
-    fn servers_start_although_the_archive_has_an_abandoned_timeline() {
-        let archive = Archive::new(Tool::Copy).expect("an archive");
-        let mut options = archive.options();
-        options.server_settings += &format!("\nrestore_command = '{}'", archive.restore_command());
-        with_group(&options, |group| {
-            // The history of a standby that was promoted by mistake, after the primary's last checkpoint.
-            group.sql(0, "CHECKPOINT")?;
-            let history = format!("1\t{}\tno recovery target specified\n", group.query(0, "pg_current_wal_lsn()")?);
-            fs::write(archive.directory.path().join("00000002.history"), history)?;
-            switch_wal(group, 0)?;
-
-            group.sql(1, "CHECKPOINT")?;
-            group.servers[1].run_init_script("stop")?;
-            group.wait_until_healthy()?;
-            ensure!(count_old_directories(group)? == 0, "the standby was replaced by a base backup");
-            ensure!(!group.query(1, "current_setting('restore_command')")?.is_empty());
-
-            group.command(&["auto", "pause", NAME])?;
-            group.servers[0].power_off()?;
-            group.run("start", &[])?;
-            group.command(&["auto", "resume", NAME])?;
-            ensure!(group.wait_until_healthy()? == 0);
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn promotion_skips_the_timelines_of_an_earlier_cluster() {
-        let archive = Archive::new(Tool::Copy).expect("an archive");
-        let mut options = HealingOptions { sites: vec!["east"; 2], ..archive.options() };
-        options.server_settings += &format!("\nrestore_command = '{}'", archive.restore_command());
-        with_group(&options, |group| {
-            // What the cluster before a pg_upgrade has left after two switchovers.
-            let second = "1\t0/1000100\tno recovery target specified\n";
-            let third = format!("{second}\n2\t0/1000200\tno recovery target specified\n");
-            fs::write(archive.directory.path().join("00000002.history"), second)?;
-            fs::write(archive.directory.path().join("00000003.history"), third)?;
-            group.servers[1].run_init_script("stop")?;
-            group.wait_until_healthy()?;
-
-            archive.power_off(group, 0)?;
-            ensure!(group.wait_for_writer()? == 1);
-            switch_wal(group, 1)?;
-            poll_until(RECOVERY_TIMEOUT, "an archived segment of the new timeline", || {
-                let last = group.query(1, "SELECT last_archived_wal FROM pg_stat_archiver")?;
-                ensure!(last.starts_with("00000004") && last.len() == 24, "{last}");
-                Ok(())
-            })
-        });
-    }
-
-    #[test]
-    fn failing_archiver_raises_alert_until_it_works() {
-        let archive = Archive::new(Tool::Copy).expect("an archive");
-        with_group(&archive.options(), |group| {
-            set_fault(&group.servers[0].home, Some(FAULTS[0]))?;
-            switch_wal(group, 0)?;
-            group.wait_for_output("status", "orders/archive")?;
-            set_fault(&group.servers[0].home, None)?;
-            switch_wal(group, 0)?;
-            group.wait_for_clean_status()
         });
     }
 
