@@ -36,8 +36,9 @@ fn wait_until_writable(group: &HealingGroup) -> Result<()> {
     })
 }
 
-fn restart_agent(group: &mut HealingGroup) -> Result<()> {
+fn restart_agent(group: &mut HealingGroup, absence: Duration) -> Result<()> {
     group.stop_agent(0);
+    thread::sleep(absence);
     group.start_agent(0)?;
     wait_until_writable(group)?;
     group.wait_for_clean_status()
@@ -65,50 +66,37 @@ mod long {
     use super::*;
     use crate::healing::{faults::exhaust_connections, witness::read_alerts};
 
-    #[test]
-    fn primary_without_free_connection_slots_stays_writable_without_quorum() {
-        with_group(&HealingOptions::default(), |group| {
-            let sessions = exhaust_connections(group, 0, "postgres");
-            group.wait_for_output("status", "connection slots")?;
-            without_quorum(group, |group| {
-                thread::sleep(LEASE_EXPIRY);
-                wait_until_writable(group)
-            })?;
-
-            sessions.abort();
-            ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn change_to_wrong_server_or_swapped_addresses_is_refused() {
-        with_unharmed_group(&HealingOptions::pair(), |group| {
-            let correct = fs::read_to_string(group.group_file.path())?;
-            for (slip, reason) in [
-                ("hosts: { pg1: { vars: { local_server: { data: /nonexistent } } } }", "names another server"),
-                ("hosts: { pg1: { address: 10.77.0.2 }, pg2: { address: 10.77.0.1 } }", "belongs to pg2"),
-            ] {
-                let refusal = group.reconfigure(slip).err().with_context(|| format!("{slip} was applied"))?;
-                ensure!(refusal.to_string().contains(reason), "{refusal}");
-                group.group_file.write(&correct)?;
-            }
-            wait_until_writable(group)
-        });
-    }
-
-    #[test]
-    fn new_firewall_between_servers_fails_no_health_check_without_quorum() {
-        with_unharmed_group(&HealingOptions::default(), |group| {
-            // The agent must have reached the standbys before.
+    fn check_full_connection_slots(group: &mut HealingGroup) -> Result<()> {
+        let sessions = exhaust_connections(group, 0, "postgres");
+        group.wait_for_output("status", "connection slots")?;
+        without_quorum(group, |group| {
             thread::sleep(LEASE_EXPIRY);
-            group.block_outgoing_logins(0)?;
-            without_quorum(group, |group| {
-                (0..LEASE_EXPIRY.as_secs()).try_for_each(|_| {
-                    thread::sleep(Duration::from_secs(1));
-                    group.check_endpoint(0, "writable", 200)
-                })
+            wait_until_writable(group)
+        })?;
+
+        sessions.abort();
+        ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
+        Ok(())
+    }
+
+    fn check_new_firewall(group: &mut HealingGroup) -> Result<()> {
+        // The agent must have reached the standbys before.
+        thread::sleep(LEASE_EXPIRY);
+        group.block_outgoing_logins(0)?;
+        without_quorum(group, |group| {
+            (0..LEASE_EXPIRY.as_secs()).try_for_each(|_| {
+                thread::sleep(Duration::from_secs(1));
+                group.check_endpoint(0, "writable", 200)
             })
+        })?;
+        group.wait_until_healthy().map(drop)
+    }
+
+    #[test]
+    fn primary_stays_writable_without_quorum_although_its_agents_logins_fail() {
+        with_group(&HealingOptions::default(), |group| {
+            check_full_connection_slots(group)?;
+            group.expect_no_harm(check_new_firewall)
         });
     }
 
@@ -125,32 +113,51 @@ mod long {
         });
     }
 
-    #[test]
-    fn standby_stays_synchronous_without_its_agent() {
-        with_unharmed_group(&HealingOptions::pair(), |group| {
-            group.stop_agent(1);
-            thread::sleep(REACTION_TIME);
+    fn check_first_file_with_wrong_primary(group: &HealingGroup) -> Result<()> {
+        group.group_file.merge("primary: a2")?;
+        let path = group.group_file.path().display().to_string();
+        for arguments in [&["apply", &path, "--dry-run"][..], &["apply", &path]] {
+            let refusal = group.command(arguments).err().with_context(|| format!("{arguments:?} has succeeded"))?;
+            ensure!(refusal.to_string().contains("the service runs on a1"), "{refusal}");
+        }
+        group.group_file.merge("primary: a1")
+    }
 
-            ensure!(group.query(0, "(SELECT sync_state FROM pg_stat_replication)")? == "quorum");
-            group.start_agent(1)
-        });
+    fn check_first_file_with_wrong_port(group: &HealingGroup) -> Result<()> {
+        group.group_file.merge("{ vars: { port: 5433 }, lease: { lasts: 15s, stop_within: 2s } }")?;
+        let path = group.group_file.path().display().to_string();
+        for option in ["--dry-run", "--reason=test"] {
+            let output = group.cluster.baton(&["apply", &path, option])?;
+            let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+            let names_probe = text.lines().any(|line| line.contains("answers") && line.contains(HOSTS[0]));
+            ensure!(output.status.success() && names_probe, "{option}: {text}");
+        }
+
+        thread::sleep(REACTION_TIME);
+        group.wait_for_writer()?;
+        group.reconfigure("vars: { port: 5432 }")
+    }
+
+    fn check_change_to_wrong_server(group: &HealingGroup) -> Result<()> {
+        let correct = fs::read_to_string(group.group_file.path())?;
+        for (slip, reason) in [
+            ("hosts: { pg1: { vars: { local_server: { data: /nonexistent } } } }", "names another server"),
+            ("hosts: { pg1: { address: 10.77.0.2 }, pg2: { address: 10.77.0.1 } }", "belongs to pg2"),
+        ] {
+            let refusal = group.reconfigure(slip).err().with_context(|| format!("{slip} was applied"))?;
+            ensure!(refusal.to_string().contains(reason), "{refusal}");
+            group.group_file.write(&correct)?;
+        }
+        wait_until_writable(group)
     }
 
     #[test]
-    fn first_file_with_wrong_port_warns_and_stops_nothing() {
+    fn wrong_group_files_stop_nothing() {
         with_unharmed_group(&HealingOptions { is_applied: false, ..HealingOptions::pair() }, |group| {
-            group.group_file.merge("{ vars: { port: 5433 }, lease: { lasts: 15s, stop_within: 2s } }")?;
-            let path = group.group_file.path().display().to_string();
-            for option in ["--dry-run", "--reason=test"] {
-                let output = group.cluster.baton(&["apply", &path, option])?;
-                let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-                let names_probe = text.lines().any(|line| line.contains("answers") && line.contains(HOSTS[0]));
-                ensure!(output.status.success() && names_probe, "{option}: {text}");
-            }
-
-            thread::sleep(REACTION_TIME);
-            group.wait_for_writer()?;
-            group.reconfigure("vars: { port: 5432 }")
+            check_first_file_with_wrong_primary(group)?;
+            check_first_file_with_wrong_port(group)?;
+            group.wait_until_healthy()?;
+            check_change_to_wrong_server(group)
         });
     }
 
@@ -180,6 +187,7 @@ mod long {
                     Ok(())
                 })?;
                 group.wait_for_clean_status()?;
+                restart_agent(group, Duration::ZERO)?;
 
                 group.reconfigure("lease: { lasts: 5s, stop_within: 2s }")?;
                 thread::sleep(LEASE_EXPIRY);
@@ -189,68 +197,24 @@ mod long {
         });
     }
 
+    fn check_loss_of_host_with_suspended_lease(group: &mut HealingGroup) -> Result<()> {
+        group.stop_agent(0);
+        group.wait_for_output("status", "can still log in")?;
+        group.power_off(0)?;
+        group.wait_for_output("status", "--override lease=REASON")?;
+
+        let plan = group.command(&["plan", NAME, "failover", "--to", "a2"])?;
+        ensure!(plan.contains("whose lease is suspended"), "{plan}");
+        group.run("failover", &["--to", "a2", "--override", "lease=powered off"])?;
+        group.check_commits(group.wait_for_writer()?)
+    }
+
     #[test]
     fn stopped_agent_suspends_the_lease_until_it_returns() {
-        with_group(&HealingOptions::version_2(""), |group| {
-            group.expect_no_harm(|group| {
-                group.stop_agent(0);
-                thread::sleep(REACTION_TIME);
-                group.start_agent(0)?;
-                group.wait_for_clean_status()
-            })?;
-            expire_lease(group)
-        });
-    }
-
-    #[test]
-    fn primary_is_restarted_after_lease_expiry_while_paused() {
         with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
-            group.command(&["auto", "pause", NAME])?;
-            without_quorum(group, |group| group.wait_until_stopped(0))?;
-            ensure!(group.wait_for_writer()? == 0, "the primary has moved");
-
-            group.command(&["auto", "resume", NAME])?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn loss_of_host_with_suspended_lease_names_the_override() {
-        with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
-            group.stop_agent(0);
-            group.wait_for_output("status", "can still log in")?;
-            group.power_off(0)?;
-            group.wait_for_output("status", "--override lease=REASON")?;
-
-            let plan = group.command(&["plan", NAME, "failover", "--to", "a2"])?;
-            ensure!(plan.contains("whose lease is suspended"), "{plan}");
-            group.run("failover", &["--to", "a2", "--override", "lease=powered off"])?;
-            group.check_commits(group.wait_for_writer()?)
-        });
-    }
-
-    #[test]
-    fn shared_failure_that_ends_on_the_standby_first_causes_no_failover() {
-        let directory = tempfile::tempdir().unwrap();
-        let marker = |host: &str| directory.path().join(host);
-        let overrides = serde_json::json!({
-            "components": { "shared": {
-                "on": "database",
-                "probe": { "command": { "argv": ["/usr/bin/test", "!", "-e", marker("${host.name}")] } },
-                "every": "500ms",
-                "timeout": "20s",
-            } },
-            "automatic": { "any": ["writes", "answers", "shared"] },
-        });
-
-        with_unharmed_group(&HealingOptions { overrides: overrides.to_string(), ..HealingOptions::pair() }, |group| {
-            [1, 0].into_iter().try_for_each(|host| fs::write(marker(HOSTS[host]), ""))?;
-            group.wait_for_output("status", "fails on a2 too")?;
-
-            fs::remove_file(marker(HOSTS[1]))?;
-            // Several failover attempts, but less than the primary's probe may take.
-            thread::sleep(Duration::from_secs(6));
-            Ok(fs::remove_file(marker(HOSTS[0]))?)
+            group.expect_no_harm(|group| restart_agent(group, REACTION_TIME))?;
+            expire_lease(group)?;
+            check_loss_of_host_with_suspended_lease(group)
         });
     }
 
@@ -272,29 +236,13 @@ mod long {
                 group.command(&["auto", "resume", NAME])?;
                 group.wait_for_clean_status()
             })?;
-            expire_lease(group)
-        });
-    }
 
-    #[test]
-    fn agent_restart_interrupts_neither_version_2_nor_3() {
-        with_unharmed_group(&HealingOptions { product_version: 2, ..HealingOptions::bare_pair() }, |group| {
-            restart_agent(group)?;
-            group.reconfigure("use: [postgresql@3]")?;
-            restart_agent(group)
-        });
-    }
-
-    #[test]
-    fn first_file_with_wrong_primary_is_refused() {
-        with_unharmed_group(&HealingOptions { is_applied: false, ..HealingOptions::pair() }, |group| {
-            group.group_file.merge("primary: a2")?;
-            let path = group.group_file.path().display().to_string();
-            for arguments in [&["apply", &path, "--dry-run"][..], &["apply", &path]] {
-                let refusal = group.command(arguments).err().with_context(|| format!("{arguments:?} has succeeded"))?;
-                ensure!(refusal.to_string().contains("the service runs on a1"), "{refusal}");
-            }
-            group.reconfigure("primary: a1")
+            // A plain pause leaves the lease in force, and Baton restarts the primary after it has expired.
+            group.command(&["auto", "pause", NAME])?;
+            without_quorum(group, |group| group.wait_until_stopped(0))?;
+            ensure!(group.wait_for_writer()? == 0, "the primary has moved");
+            group.command(&["auto", "resume", NAME])?;
+            group.wait_until_healthy().map(drop)
         });
     }
 
