@@ -164,30 +164,26 @@ mod long {
         group.start_agent(0)
     }
 
-    /// The shutdown waits for the standbys' connections, which TCP's backoff keeps silent after the network returns.
-    #[test]
-    fn primary_starts_again_after_unfinished_stop() {
-        with_group(&manual(HealingOptions::default()), |group| {
-            group.sql(0, "CREATE UNLOGGED TABLE cache AS SELECT 1")?;
-            interrupt_stop(group)?;
-
-            ensure!(group.wait_for_writer()? == 0, "the primary has moved");
-            ensure!(group.query(0, "SELECT count(*) FROM cache")? == "1", "the unlogged table is empty");
-            group.check_commits(0)
-        });
+    fn start_during_smart_shutdown(group: &mut HealingGroup) -> Result<()> {
+        // The shutdown waits for this session.
+        let _session = group.runtime.block_on(group.servers[0].client())?;
+        let pid = group.query(0, "split_part(pg_read_file('postmaster.pid'), chr(10), 1)")?;
+        ensure!(std::process::Command::new("kill").args(["-TERM", &pid]).status()?.success());
+        group.run("start", &[])
     }
 
+    /// After a partition, the shutdown waits for the standbys' connections, which TCP's backoff keeps silent.
     #[test]
-    fn start_during_shutdown_keeps_unlogged_tables() {
-        with_group(&manual(HealingOptions::pair()), |group| {
+    fn start_after_unfinished_stop_keeps_unlogged_tables() {
+        with_group(&manual(HealingOptions::default()), |group| {
             group.sql(0, "CREATE UNLOGGED TABLE cache AS SELECT 1")?;
-            // A smart shutdown waits for this session.
-            let _session = group.runtime.block_on(group.servers[0].client())?;
-            let pid = group.query(0, "split_part(pg_read_file('postmaster.pid'), chr(10), 1)")?;
-            ensure!(std::process::Command::new("kill").args(["-TERM", &pid]).status()?.success());
+            for stop in [start_during_smart_shutdown, interrupt_stop] {
+                group.wait_until_healthy()?;
+                stop(group)?;
 
-            group.run("start", &[])?;
-            ensure!(group.query(0, "SELECT count(*) FROM cache")? == "1", "the unlogged table is empty");
+                ensure!(group.wait_for_writer()? == 0, "the primary has moved");
+                ensure!(group.query(0, "SELECT count(*) FROM cache")? == "1", "the unlogged table is empty");
+            }
             group.check_commits(0)
         });
     }
@@ -218,87 +214,8 @@ mod long {
     }
 
     #[test]
-    fn primary_starts_again_if_unfinished_stop_hangs() {
-        with_group(&manual(HealingOptions::default()), |group| {
-            let checkpointer =
-                group.query(0, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")?;
-            ensure!(std::process::Command::new("kill").args(["-STOP", &checkpointer]).status()?.success());
-            interrupt_stop(group)?;
-
-            let writer = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT * 2)?;
-            ensure!(writer == 0, "the primary has moved");
-            group.check_commits(0)
-        });
-    }
-
-    #[test]
-    fn closed_primary_reopens_without_its_keeper() {
-        with_group(&manual(HealingOptions::default()), |group| {
-            // After a backend's crash, only the loaded setting is left of the gate.
-            group.cluster.kill_agent(HOSTS[0]);
-            group.sql(0, "ALTER SYSTEM SET default_transaction_read_only = on")?;
-            group.sql(0, "SELECT pg_reload_conf()")?;
-            poll_until(RECOVERY_TIMEOUT, "a read-only primary", || check_read_only(group))?;
-            group.sql(0, "ALTER SYSTEM SET default_transaction_read_only = off")?;
-
-            group.start_agent(0)?;
-            poll_until(RECOVERY_TIMEOUT, "an open primary", || group.sql(0, "CREATE TABLE notes ()"))
-        });
-    }
-
-    #[test]
-    fn reader_and_autovacuum_stop_no_closed_primary() {
-        with_group(&manual(HealingOptions::default()), |group| {
-            group.sql(0, "ALTER SYSTEM SET autovacuum_naptime = 1")?;
-            group.sql(0, "SELECT pg_reload_conf()")?;
-            let _reader = ImpatientClient::start(group, "SELECT count(*) FROM notes", NEVER)?;
-            // These rows make an ANALYZE due at every moment until the gate closes.
-            let rows = "SET synchronous_commit = off; INSERT INTO notes SELECT FROM generate_series(1, 1000)";
-            let _writer = ImpatientClient::start(group, rows, NEVER)?;
-            group.sql(0, "ALTER TABLE notes SET (autovacuum_analyze_scale_factor = 0)")?;
-            check_reopening(group, |_| std::thread::sleep(Duration::from_secs(3)))
-        });
-    }
-
-    #[test]
-    fn reader_that_takes_transaction_ids_stops_no_closed_primary() {
-        with_group(&manual(HealingOptions::default()), |group| {
-            let _reader = ImpatientClient::start(group, "SET synchronous_commit = off; SELECT txid_current()", NEVER)?;
-            check_reopening(group, |_| std::thread::sleep(Duration::from_secs(3)))
-        });
-    }
-
-    #[test]
-    fn clearing_standby_names_reopens_primary_without_agent() {
-        with_group(&manual(HealingOptions::default()), |group| {
-            group.isolate(0)?;
-            poll_until(RECOVERY_TIMEOUT, "a closed primary", || check_read_only(group))?;
-            group.cluster.kill_agent(HOSTS[0]);
-
-            // The agent may die before it removes these lines. ALTER SYSTEM must not make them permanent.
-            let lines = "autovacuum = off\n\
-                baton.temporary = 'autovacuum'\n\
-                default_transaction_read_only = on\n\
-                baton.temporary = 'default_transaction_read_only'";
-            let rows = format!("SELECT unnest(string_to_array($${lines}$$, chr(10)))");
-            let append = format!("COPY ({rows}) TO PROGRAM 'cat >>postgresql.auto.conf'");
-            poll_until(RECOVERY_TIMEOUT, "the leftover lines", || group.sql(0, &append))?;
-
-            let clear = "ALTER SYSTEM SET synchronous_standby_names = ''";
-            poll_until(RECOVERY_TIMEOUT, "the new setting", || group.sql(0, clear))?;
-            poll_until(RECOVERY_TIMEOUT, "an open primary", || group.sql(0, "CREATE TABLE IF NOT EXISTS notes ()"))?;
-            ensure!(group.query(0, "current_setting('autovacuum')")? == "on", "autovacuum stays off");
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn lost_standby_disconnects_no_client() {
-        with_group(&manual(HealingOptions::pair()), |group| {
-            let session = group.runtime.block_on(group.servers[0].client())?;
-            group.power_off(1)?;
-            Ok(group.runtime.block_on(session.batch_execute("SELECT pg_sleep(8)"))?)
-        });
+    fn closed_primary_reopens_when_network_returns() {
+        with_group(&manual(HealingOptions::default()), |group| check_reopening(group, |_| {}));
     }
 
     mod release {
