@@ -1,6 +1,10 @@
 //! Tests whether a failover would help, and which standby it chooses.
 
-use baton_model::{outcome::Fault, plan::PlannedTask, replication::ReplicationRole};
+use baton_model::{
+    outcome::Fault,
+    plan::PlannedTask,
+    replication::{ReplicationRole, StandbyProblem},
+};
 
 use super::{Server::*, leader::first_recovery, *};
 
@@ -29,6 +33,23 @@ fn target_that_refuses_replication_logins_is_tried_last() {
     snapshot.findings.update_login(&login, &Err(Fault::new(btn::REPLICATION_CONNECTION_FAILED, "refused.", "")));
 
     assert_eq!(first_recovery(&mut ModelLeader::new(snapshot)), "100: failover to c");
+}
+
+#[test]
+fn standby_whose_promotion_would_fail_is_passed_over() {
+    let mut snapshot = observe(&USUAL.snapshot(), &[Down, UP, UP]);
+    status_mut(&mut snapshot, "b").problem = Some(StandbyProblem::Broken);
+
+    let recovery = first_recovery(&mut leader_without_repairs(snapshot));
+    assert!(recovery.ends_with("failover to c"), "{recovery}");
+}
+
+#[test]
+fn primary_that_cannot_commit_keeps_its_role() {
+    let mut snapshot = observe(&USUAL.snapshot(), &[UP, UP, UP]);
+    status_mut(&mut snapshot, "a").cannot_commit = Some("default_transaction_read_only is on".to_owned());
+
+    assert_eq!(first_recovery(&mut ModelLeader::new(snapshot)), "none");
 }
 
 #[test]

@@ -29,6 +29,23 @@ mod long {
         })
     }
 
+    fn check_report_of_failover(group: &HealingGroup) -> Result<()> {
+        let status = group.status()?;
+        let run = status["last_failover"]["run"].as_str().context("no failover")?;
+        let report = String::from_utf8(group.cluster.baton(&["report", run])?.stdout)?;
+        for event in ["a1 was last known to serve", "role moved to a2", "repair rejoin of a1: it is detached"] {
+            ensure!(report.contains(event), "no {event:?} in {report}");
+        }
+        ensure!(group.cluster.json(&["show", run])?["verifies_no_loss"] == true);
+        Ok(())
+    }
+
+    fn check_summary_names_stopped_coordinator(group: &mut HealingGroup) -> Result<()> {
+        group.cluster.kill_coordinator(2);
+        wait_for_summary(group, &["serving from a1", "coordinator c3"])?;
+        group.cluster.start_coordinator(&group.registry, 2)
+    }
+
     #[test]
     fn lost_primary_sends_one_notification_and_its_resolution() {
         let event = "a1 failed; automatic failover to a2";
@@ -65,32 +82,16 @@ mod long {
             let says = |number: usize, text: &str| all[number]["says"].as_str().is_some_and(|own| own.contains(text));
             ensure!(all.len() == 2 && says(0, event) && says(0, "Action: bring back"), "{all:#?}");
             ensure!(says(1, event) && !says(1, "Action"), "{all:#?}");
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn report_of_a_failover_lists_the_repairs_with_their_causes() {
-        with_group(&HealingOptions::pair(), |group| {
-            group.power_off(0)?;
-            group.wait_for_writer()?;
-            group.boot(0)?;
-            group.wait_until_healthy()?;
-
-            let status = group.status()?;
-            let run = status["last_failover"]["run"].as_str().context("no failover")?;
-            let report = String::from_utf8(group.cluster.baton(&["report", run])?.stdout)?;
-            for event in ["a1 was last known to serve", "role moved to a2", "repair rejoin of a1: it is detached"] {
-                ensure!(report.contains(event), "no {event:?} in {report}");
-            }
-            ensure!(group.cluster.json(&["show", run])?["verifies_no_loss"] == true);
-            Ok(())
+            check_report_of_failover(group)
         });
     }
 
     #[test]
     fn status_names_the_last_failed_rejoin_and_the_failover() {
         with_group(&HealingOptions::pair(), |group| {
+            check_summary_names_stopped_coordinator(group)?;
+            group.wait_for_clean_status()?;
+
             let file = group.servers[0].data().join("postgresql.conf");
             let settings = fs::read_to_string(&file)?;
             fs::write(&file, format!("{settings}shared_preload_libraries = 'no_such_library'\n"))?;
@@ -114,14 +115,6 @@ mod long {
     }
 
     #[test]
-    fn status_of_a_group_names_a_stopped_coordinator() {
-        with_group(&HealingOptions::pair(), |group| {
-            group.cluster.kill_coordinator(2);
-            wait_for_summary(group, &["serving from a1", "coordinator c3"])
-        });
-    }
-
-    #[test]
     fn rejoin_and_restart_commands_run_their_runbooks() {
         with_group(&HealingOptions::bare_pair(), |group| {
             group.servers[0].stop_immediately()?;
@@ -131,9 +124,13 @@ mod long {
             ensure!(group.wait_until_healthy()? == 1);
 
             group.sql(0, "ALTER SYSTEM SET max_files_per_process = 900")?;
+            let is_open = group.query(0, "current_setting('listen_addresses')")? == "*";
+            let addresses = if is_open { group.servers[0].address.as_str() } else { "*" };
+            group.sql(0, &format!("ALTER SYSTEM SET listen_addresses = '{addresses}'"))?;
             group.query(0, "SELECT pg_reload_conf()")?;
             group.command(&["restart", NAME, "--yes"])?;
             ensure!(group.query(0, "SELECT current_setting('max_files_per_process')")? == "900");
+            group.wait_for_output("status", "listen_addresses is '")?;
             group.wait_for_writer().map(drop)
         });
     }
