@@ -113,4 +113,10 @@ fn hook_ends_when_new_primary_cannot_commit() {
     for (primary, seconds, expected) in [(UP, 60, None), (Down, 9, None), (Down, 10, Some(reason))] {
         assert_eq!(call_off_after(observe(&switchover, &[primary, UP, UP]), seconds).as_deref(), expected);
     }
+
+    let run = run_mut(&mut switchover).id.clone();
+    let mut fixture = RunFixture { state: (*switchover.state).clone(), run: run.clone() };
+    let call_off = LogCommand::CallOffRun { run: run.clone(), why: reason.to_owned() };
+    assert_eq!(fixture.apply_command("c1", call_off), ProposalResult::Done);
+    assert!(fixture.state.runs[&run].phase.is_finished());
 }

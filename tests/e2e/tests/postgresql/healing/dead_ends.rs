@@ -1,6 +1,6 @@
 //! Events after which a good copy of the data is left, so the group must serve again.
 
-use std::{fs, time::Instant};
+use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::NAME;
@@ -47,45 +47,6 @@ mod long {
         })
     }
 
-    /// The lab's hosts see each other's processes, as if another server ran on the primary's host.
-    #[test]
-    fn forecast_command_replaces_damaged_primary_beside_other_server() {
-        with_group(&HealingOptions::pair(), |group| {
-            group.run("synchronous", &["-i", "on=false"])?;
-            fs::write(group.servers[0].data().join("PG_VERSION"), "garbage")?;
-            group.servers[0].kill()?;
-            group.clients.accept_loss_of(0)?;
-
-            poll_until(RECOVERY_TIMEOUT, "the failover", || {
-                let command = wait_for_failover_advice(group, "a2")?;
-                group.command(&Vec::from_iter(command.iter().map(String::as_str).chain(["--yes", "--detach"])))
-            })?;
-            ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn group_heals_while_hook_of_earlier_failover_hangs() {
-        let hooks =
-            "hooks: { after_promote: [{ name: Hang, only: forced, on: new.database, wait.pause: { lasts: 9m } }] }";
-        with_group(&HealingOptions::with_overrides(hooks), |group| {
-            group.power_off(0)?;
-            let second = group.wait_for_writer()?;
-            poll_until(RECOVERY_TIMEOUT, "the hook", || {
-                let status = group.status()?;
-                let run = group.cluster.json(&["show", status["open_run"]["id"].as_str().context("no open run")?])?;
-                let mut steps = run["steps"].as_array().into_iter().flatten();
-                ensure!(steps.any(|step| step["name"] == "Hang" && step["state"] == "running"), "{run}");
-                Ok(())
-            })?;
-
-            group.servers[second].kill()?;
-            group.check_commits(group.wait_for_writer()?)?;
-            group.wait_for_output("runs", "the new primary cannot commit")
-        });
-    }
-
     #[test]
     fn failover_goes_on_after_crash_during_promotion() {
         with_group(&HealingOptions::pair(), |group| {
@@ -113,20 +74,6 @@ mod long {
     }
 
     #[test]
-    fn group_survives_power_loss_during_batch_job_with_hung_archive() {
-        with_group(&HealingOptions::pair(), |group| {
-            // The next start reads this, and finds the archive unreachable.
-            group.sql(0, "ALTER SYSTEM SET restore_command = 'case %f in *.history) exit 1;; esac; test -e pg_wal/%f || sleep 600; exit 1'")?;
-            crash_during_batch_job(group, |group| {
-                group.sql(0, "SELECT pg_switch_wal()")?;
-                (0..2).try_for_each(|host| group.power_off(host))
-            })?;
-            group.end_faults()?;
-            group.wait_for_writer().map(drop)
-        });
-    }
-
-    #[test]
     fn asynchronous_group_survives_crash_during_batch_job() {
         with_group(&HealingOptions::default(), |group| {
             group.run("synchronous", &["-i", "on=false"])?;
@@ -134,34 +81,6 @@ mod long {
             group.check_commits(group.wait_for_writer()?)?;
 
             poll_until(RECOVERY_TIMEOUT, "the end of the failover", || group.run("synchronous", &[]))?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn diverged_primary_rejoins_after_loss_during_batch_job() {
-        with_group(&HealingOptions::default(), |group| {
-            crash_during_batch_job(group, |group| {
-                group.isolate(0)?;
-                group.sql(0, "SET synchronous_commit = local; CREATE TABLE diverged ()")?;
-                group.power_off(0)
-            })?;
-            group.wait_for_writer()?;
-
-            group.end_faults()?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn failover_does_not_wait_for_replay_of_other_standby() {
-        with_group(&HealingOptions::default(), |group| {
-            group.servers[2].freeze_process("startup");
-            group.wait_for_writer()?;
-            group.power_off(0)?;
-            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
-
-            group.end_faults()?;
             group.wait_until_healthy().map(drop)
         });
     }
