@@ -62,15 +62,16 @@ fn primary_that_was_only_seen_as_standby_is_not_started() {
 
 #[test]
 fn standby_whose_agent_has_just_connected_stays_attached() {
-    for (connected_for, expected) in [(1, false), (100, true)] {
+    for (connected_for, seen, expected) in [(1, None, false), (100, None, true), (100, Some(LOSS_TIME), false)] {
         let mut snapshot = observe(&USUAL.snapshot(), &[UP, UP, UP]);
         let standby = status_mut(&mut snapshot, "c");
         standby.problem = Some(StandbyProblem::NoAnswer);
         standby.status.role = ReplicationRole::Unknown;
+        standby.seen = seen;
         let agent = snapshot.agents.get_mut(&name::<HostName>("c")).unwrap();
         agent.connected_for = Some(TimeSpan::from_secs(connected_for));
 
-        assert_eq!(needs_detach(&snapshot), expected, "connected for {connected_for} s");
+        assert_eq!(needs_detach(&snapshot), expected, "connected for {connected_for} s, seen at {seen:?}");
     }
 }
 

@@ -6,7 +6,6 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 
 use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, SERVERS, with_group};
@@ -95,27 +94,6 @@ mod long {
             ensure!(group.wait_until_healthy()? == primary, "the primary has moved");
             Ok(())
         });
-    }
-
-    #[test]
-    fn short_agent_restart_detaches_no_standby() {
-        with_group(&HealingOptions::with_overrides("automatic: { unreachable_after: 4s }"), |group| {
-            for _ in 0..4 {
-                group.cluster.kill_agent(HOSTS[1]);
-                thread::sleep(Duration::from_millis(500));
-                group.start_agent(1)?;
-                check_no_standby_is_detached(group)?;
-            }
-            Ok(())
-        });
-    }
-
-    fn check_no_standby_is_detached(group: &HealingGroup) -> Result<()> {
-        // No condition shows that Baton has decided to do nothing.
-        thread::sleep(Duration::from_secs(3));
-        let runs = group.cluster.json(&["runs", NAME])?.to_string();
-        ensure!(!runs.contains(r#""runbook":"detach""#), "a standby was detached: {runs}");
-        Ok(())
     }
 
     #[test]

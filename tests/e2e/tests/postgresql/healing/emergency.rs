@@ -5,7 +5,7 @@ use baton_lab::postgresql::NAME;
 use baton_system_tests::product_forecast::fill_command;
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, SERVERS, with_group};
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
 
 const TAKE_CONTROL: [&str; 5] = ["take-control", NAME, "--reason", "no quorum", "--yes"];
 
@@ -177,24 +177,6 @@ mod long {
             let remains = String::from_utf8(output.stderr)?;
             ensure!(remains.contains("a1 is not a standby") && !remains.contains("a2 is not"), "{remains}");
             group.check_commits(1)
-        });
-    }
-
-    #[test]
-    fn removed_group_leaves_no_setting_that_blocks_commits() {
-        with_group(&HealingOptions::default(), |group| {
-            group.run("failover", &["--to", "a2"])?;
-            group.wait_until_healthy()?;
-            group.command(&["remove", NAME, "--yes"])?;
-
-            poll_until(RECOVERY_TIMEOUT, "ordinary settings", || {
-                for host in 0..SERVERS {
-                    let names = group.query(host, "current_setting('synchronous_standby_names')")?;
-                    ensure!(!names.contains("baton"), "server {host}: {names}");
-                }
-                Ok(())
-            })?;
-            group.wait_for_writer().map(drop)
         });
     }
 

@@ -60,7 +60,7 @@ mod long {
 
     /// `BATON_OUTAGE_SECONDS` sets the length of the outage.
     #[test]
-    fn primary_survives_coordinator_outage_and_agent_crash() {
+    fn primary_survives_coordinator_outage_until_a_standby_is_lost() {
         let seconds = env::var("BATON_OUTAGE_SECONDS").map_or(300, |text| text.parse().expect("a number of seconds"));
         with_group(&HealingOptions::version_2(FAILSAFE), |group| {
             let (server_started, outage_started) = (start_time(group)?, Instant::now());
@@ -78,20 +78,18 @@ mod long {
             let gap = group.clients.longest_outage(outage_started);
             println!("longest time between commits in {seconds} s without coordinators: {gap:.2?}");
             ensure!(gap < Duration::from_secs(3), "no commit for {gap:?}");
-            Ok(())
+
+            check_stop_after_loss_of_standby(group)
         });
     }
 
-    #[test]
-    fn primary_stops_when_a_standby_is_lost_during_coordinator_outage() {
-        with_group(&HealingOptions::version_2(FAILSAFE), |group| {
-            group.kill_coordinators();
-            thread::sleep(LEASE_EXPIRY);
-            ensure!(group.clients.current_writer() == Some(0), "the primary has stopped");
-            // The other standby still confirms commits, and this one is still listed as streaming.
-            group.cut(0, 2)?;
-            wait_until_primary_stops(group)
-        });
+    fn check_stop_after_loss_of_standby(group: &mut HealingGroup) -> Result<()> {
+        group.kill_coordinators();
+        thread::sleep(LEASE_EXPIRY);
+        ensure!(group.clients.current_writer() == Some(0), "the primary has stopped");
+        // The other standby still confirms commits, and this one is still listed as streaming.
+        group.cut(0, 2)?;
+        wait_until_primary_stops(group)
     }
 
     mod release {
