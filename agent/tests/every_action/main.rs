@@ -65,6 +65,7 @@ mod pg_discard;
 mod pg_healing;
 mod pg_leftovers;
 mod pg_rehearse;
+mod pg_rejoins;
 mod pg_unreplicated;
 mod pgbouncer;
 mod replica;

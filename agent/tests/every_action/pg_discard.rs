@@ -24,12 +24,12 @@ fn assert_refused(report: &TaskReport) {
     assert!(report.fault.as_ref().is_some_and(|fault| fault.code == "BTN-0870"), "{report:?}");
 }
 
-async fn query(server: &PostgresServer, expression: &str) -> String {
+pub async fn query(server: &PostgresServer, expression: &str) -> String {
     let client = server.client().await.expect("the server responds");
     client.query_one(&format!("SELECT ({expression})::text"), &[]).await.expect("a row").get(0)
 }
 
-async fn wait_until(server: &PostgresServer, condition: &str) {
+pub async fn wait_until(server: &PostgresServer, condition: &str) {
     let poll = async {
         while query(server, condition).await != "true" {
             tokio::time::sleep(Duration::from_millis(20)).await;

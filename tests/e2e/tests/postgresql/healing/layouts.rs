@@ -73,26 +73,6 @@ mod long {
     }
 
     #[test]
-    fn rewind_changes_nothing_while_a_directory_belongs_to_root() {
-        let only_rewind = "automatic: { repairs: { rejoin: { inputs: { at_worst: rewind } } } }";
-        with_group(&HealingOptions::with_overrides(only_rewind), |group| {
-            let file = group.servers[0].data().join("conf.d/site.conf");
-            fs::create_dir(group.servers[0].data().join("conf.d"))?;
-            fs::write(&file, "# own")?;
-            group.isolate(0)?;
-            group.sql(0, "SET synchronous_commit = local; CREATE TABLE lost ()")?;
-            group.power_off(0)?;
-            group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
-            group.end_faults()?;
-            group.wait_for_output("runs", "conf.d")?;
-            servers::chown_to_postgres(&group.servers[0].data().join("conf.d"))?;
-            group.wait_until_healthy()?;
-            ensure!(fs::read_to_string(file)? == "# own");
-            Ok(())
-        });
-    }
-
-    #[test]
     fn standby_is_rebuilt_on_mount_point_with_tablespace_and_separate_wal() {
         let options = HealingOptions { disks: DiskLayout::MountPoints, ..HealingOptions::with_overrides(NO_COOLDOWN) };
         with_group(&options, |group| {

@@ -1,16 +1,12 @@
-//! Standbys that a base backup cannot repair, or that need an operator before they can rejoin.
+//! Rejoins that a restart or another repair interrupts.
 
-use std::{
-    fs,
-    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
-    time::Instant,
-};
+use std::{fs, os::unix::fs::DirBuilderExt as _};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::{NAME, servers};
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HealingGroup, HealingOptions, NO_RESTART, RECOVERY_TIMEOUT, with_group};
+use super::fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
 
 /// The standby that the tests break.
 const STANDBY: usize = 2;
@@ -18,18 +14,6 @@ const STANDBY: usize = 2;
 pub fn count_old_directories(group: &HealingGroup) -> Result<usize> {
     let siblings = fs::read_dir(group.servers[STANDBY].data().with_file_name(""))?.flatten();
     Ok(siblings.filter(|entry| entry.file_name().to_string_lossy().contains(".before-")).count())
-}
-
-/// Stops the standby with `line` appended to one of its files, and runs `check`. Then restores the file.
-fn with_broken_file(group: &HealingGroup, file: &str, line: &str, check: impl Fn() -> Result<()>) -> Result<()> {
-    let server = &group.servers[STANDBY];
-    let file = server.data().join(file);
-    let original = fs::read_to_string(&file)?;
-    fs::write(&file, format!("{original}{line}\n"))?;
-    server.run_init_script("stop")?;
-    check()?;
-    fs::write(&file, original)?;
-    group.wait_until_healthy().map(drop)
 }
 
 /// Leaves only the host's configuration, as a new host has it.
@@ -46,22 +30,6 @@ pub fn empty_data_directory(group: &HealingGroup, host: usize) -> Result<()> {
 
 mod long {
     use super::*;
-
-    #[test]
-    fn useless_base_backup_is_not_repeated() {
-        with_group(&HealingOptions::default(), |group| {
-            // PostgreSQL reads this file so late that the failure looks like one of recovery.
-            with_broken_file(group, "pg_hba.conf", "nonsense", || group.wait_for_output("runs", "BTN-0847"))?;
-            ensure!(count_old_directories(group)? == 1);
-            // The limit has ended, because the standby has streamed.
-            let server = &group.servers[STANDBY];
-            server.stop_immediately()?;
-            fs::remove_dir_all(server.data().join("pg_wal"))?;
-            group.wait_until_healthy()?;
-            ensure!(count_old_directories(group)? == 2);
-            Ok(())
-        });
-    }
 
     #[test]
     fn standby_that_is_restarted_during_its_rejoin_is_not_rebuilt() {
@@ -81,49 +49,6 @@ mod long {
             group.wait_until_healthy()?;
             ensure!(fs::metadata(&table)?.modified()? == written, "the standby was rewound or copied");
             Ok(())
-        });
-    }
-
-    #[test]
-    fn group_access_survives_switchover_and_base_backup() {
-        with_group(&HealingOptions::default(), |group| {
-            let modes = [("", 0o750), ("postgresql.auto.conf", 0o640)];
-            for server in &group.servers {
-                for (name, mode) in modes {
-                    fs::set_permissions(server.data().join(name), fs::Permissions::from_mode(mode))?;
-                }
-            }
-
-            poll_until(RECOVERY_TIMEOUT, "switchover", || group.run("switchover", &["--to", "a2"]))?;
-            group.wait_until_healthy()?;
-            group.servers[STANDBY].stop_immediately()?;
-            fs::remove_dir_all(group.servers[STANDBY].data().join("pg_wal"))?;
-            group.wait_until_healthy()?;
-            ensure!(count_old_directories(group)? == 1);
-
-            for server in &group.servers {
-                for (name, expected) in modes {
-                    let path = server.data().join(name);
-                    let mode = path.metadata()?.permissions().mode() & 0o777;
-                    ensure!(mode == expected, "{} has mode {mode:o}", path.display());
-                }
-            }
-            ensure!(!group.servers[0].data().join("baton.pgpass").exists(), "a backup could not read the passfile");
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn only_an_operator_fills_an_empty_data_directory() {
-        with_group(&HealingOptions::default(), |group| {
-            empty_data_directory(group, STANDBY)?;
-            ensure!(!group.servers[STANDBY].data().join("PG_VERSION").exists());
-            // PostgreSQL refuses the mode that `mkdir` gives.
-            fs::set_permissions(group.servers[STANDBY].data(), fs::Permissions::from_mode(0o755))?;
-            group.run("rejoin", &["-i", "member=a3", &format!("--accept-data-loss={NAME}")])?;
-            group.wait_until_healthy()?;
-            group.run("switchover", &["--to", "a3"])?;
-            group.wait_until_healthy().map(drop)
         });
     }
 
@@ -149,55 +74,6 @@ mod long {
             })?;
             group.end_faults()?;
             group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn misconfigured_standby_is_not_rebuilt() {
-        with_group(&HealingOptions::default(), |group| {
-            for (line, cause) in [
-                ("shared_bufers = 1", "shared_bufers"),
-                ("shared_preload_libraries = 'absent'", "exits before recovery begins"),
-            ] {
-                with_broken_file(group, "postgresql.conf", line, || group.wait_for_output("runs", cause))?;
-                ensure!(count_old_directories(group)? == 0, "{line} caused a base backup");
-            }
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn rewind_keeps_logs_and_the_hosts_own_files() {
-        let options = HealingOptions::with_overrides(NO_RESTART);
-        with_group(&options, |group| {
-            let files = ["log/postgresql.log", "conf.d/site.conf", "tls/db.key"];
-            for (server, file) in
-                group.servers.iter().flat_map(|server| files.map(|file| (server, server.data().join(file))))
-            {
-                let directory = file.parent().context("a directory")?;
-                fs::create_dir(directory)?;
-                fs::write(&file, &server.name)?;
-                [directory, &file].into_iter().try_for_each(servers::chown_to_postgres)?;
-            }
-            // Commits that no standby receives make the old primary diverge.
-            group.isolate(0)?;
-            group.sql(0, "SET synchronous_commit = local; CREATE TABLE unreplicated ()")?;
-            group.power_off(0)?;
-            group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
-            group.end_faults()?;
-            group.wait_until_healthy()?;
-            ensure!(
-                !group.servers[0]
-                    .home
-                    .read_dir()?
-                    .flatten()
-                    .any(|entry| entry.file_name().to_string_lossy().starts_with("data.b"))
-            );
-            for file in files {
-                let owner = fs::read_to_string(group.servers[0].data().join(file))?;
-                ensure!(owner == "pg1", "{file} is that of {owner}");
-            }
-            Ok(())
         });
     }
 }
