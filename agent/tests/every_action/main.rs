@@ -64,6 +64,7 @@ mod pg_commits;
 mod pg_discard;
 mod pg_healing;
 mod pg_leftovers;
+mod pg_obstructed_moves;
 mod pg_rehearse;
 mod pg_rejoins;
 mod pg_unreplicated;

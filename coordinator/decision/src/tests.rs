@@ -33,6 +33,7 @@ mod forecasts;
 mod generated;
 mod leader;
 mod open_runs;
+mod proving_standbys;
 mod repair_conditions;
 mod slots;
 

@@ -10,3 +10,4 @@ mod notices;
 mod pages;
 mod retired_words;
 mod shipped;
+mod standby_names;

@@ -45,11 +45,6 @@ fn wait_for_standby_names(group: &HealingGroup, names: &str) -> Result<()> {
     })
 }
 
-fn break_configuration(group: &HealingGroup, host: usize) -> Result<()> {
-    let file = group.servers[host].data().join("postgresql.conf");
-    Ok(fs::write(&file, fs::read_to_string(&file)? + "work_mem = 64 MB\n")?)
-}
-
 /// Admission takes `saved_to` on trust, so it admits this runbook whether or not the member is possibly diverged.
 const REWIND: &str = r#"runbook: rewind
 description: Rewind a member
@@ -148,66 +143,6 @@ mod long {
     }
 
     #[test]
-    fn standby_without_application_name_becomes_synchronous() {
-        with_group(&HealingOptions::default(), |group| {
-            let conninfo = format!("host={} user=postgres", group.servers[0].address);
-            let receiver = group.query(2, "SELECT pid FROM pg_stat_wal_receiver")?;
-            group.sql(2, &format!("ALTER SYSTEM SET primary_conninfo = '{conninfo}'"))?;
-            group.sql(2, "SELECT pg_reload_conf()")?;
-            poll_until(RECOVERY_TIMEOUT, "reconnect", || {
-                ensure!(group.query(2, "SELECT pid FROM pg_stat_wal_receiver")? != receiver);
-                Ok(())
-            })?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn restarted_standby_keeps_its_own_slot_while_the_primary_has_it() {
-        with_group(&HealingOptions::default(), |group| {
-            group.sql(0, "SELECT pg_create_physical_replication_slot('own', true)")?;
-            group.sql(2, "ALTER SYSTEM SET primary_slot_name = 'own'")?;
-            group.servers[2].stop_immediately()?;
-            group.wait_until_healthy()?;
-            ensure!(group.query(0, "SELECT active FROM pg_replication_slots")? == "true", "the slot is abandoned");
-
-            group.command(&["auto", "pause", NAME])?;
-            group.servers[2].stop_immediately()?;
-            poll_until(RECOVERY_TIMEOUT, "drop", || group.sql(0, "SELECT pg_drop_replication_slot('own')"))?;
-            group.command(&["auto", "resume", NAME])?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn repair_does_not_replay_past_a_standbys_recovery_target() {
-        with_group(&HealingOptions::default(), |group| {
-            group.sql(2, "ALTER SYSTEM SET recovery_target_name = 'before'")?;
-            group.servers[2].run_init_script("stop")?;
-            group.sql(0, "SELECT pg_create_restore_point('before')")?;
-            group.sql(0, "CREATE TABLE later ()")?;
-            group.wait_for_output("runs", "recovery_target_name is set")?;
-
-            group.servers[2].run_init_script("start")?;
-            poll_until(RECOVERY_TIMEOUT, "the recovery target", || {
-                ensure!(group.query(2, "pg_is_wal_replay_paused() AND to_regclass('later') IS NULL")? == "true");
-                Ok(())
-            })
-        });
-    }
-
-    #[test]
-    fn paused_standby_does_not_prevent_failover() {
-        with_group(&HealingOptions::default(), |group| {
-            group.sql(1, "SELECT pg_wal_replay_pause()")?;
-            wait_for_standby_names(group, r#"ANY 1 ("pg3")"#)?;
-            group.power_off(0)?;
-            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 2, "a3 is not the primary");
-            group.check_commits(2)
-        });
-    }
-
-    #[test]
     fn paused_standby_confirms_commits_that_would_block_without_it() {
         let options = HealingOptions::with_overrides("replication: { synchronous: { count: 1, min: 1 } }");
         with_group(&options, |group| {
@@ -294,78 +229,43 @@ mod long {
         });
     }
 
-    #[test]
-    fn agent_calls_no_function_outside_the_catalog() {
-        with_group(&HealingOptions::pair(), |group| {
-            // The agent lists such settings with `unnest`. For them, the new function is the closer match.
-            group.sql(0, "ALTER DATABASE postgres SET work_mem = '8MB'")?;
-            group.sql(0, "CREATE SEQUENCE calls")?;
-            group.sql(0, "CREATE FUNCTION unnest(text[]) RETURNS text RETURN nextval('calls')::text")?;
+    fn refuse_target_that_rejects_standbys(group: &HealingGroup) -> Result<()> {
+        let primary = group.wait_until_healthy()?;
+        let file = group.servers[1].data().join("pg_hba.conf");
+        fs::write(&file, format!("host replication all all reject\n{}", fs::read_to_string(&file)?))?;
+        group.sql(1, "SELECT pg_reload_conf()")?;
 
-            group.run("switchover", &["--to", "a2"])?;
-            ensure!(group.wait_until_healthy()? == 1 && group.query(1, "SELECT is_called FROM calls")? == "false");
-            Ok(())
-        });
+        let refusal = group.run("switchover", &["--to", "a2"]).err().context("the switchover has succeeded")?;
+        ensure!(group.wait_until_healthy()? == primary, refusal);
+        Ok(())
+    }
+
+    fn promote_and_repoint_cascading_standbys(group: &HealingGroup) -> Result<()> {
+        let cascade = |host: usize, upstream: usize| {
+            let (name, address) = (&group.servers[host].name, &group.servers[upstream].address);
+            let conninfo = format!("host={address} user=postgres application_name={name}");
+            group.command(&["auto", "pause", NAME])?;
+            group.sql(host, &format!("ALTER SYSTEM SET primary_conninfo = '{conninfo}'"))?;
+            group.sql(host, "SELECT pg_reload_conf()")?;
+            poll_until(RECOVERY_TIMEOUT, "a cascading standby", || {
+                ensure!(group.query(upstream, "SELECT state FROM pg_stat_replication")? == "streaming");
+                Ok(())
+            })
+        };
+        cascade(2, 1)?;
+        group.run("switchover", &["--to", "a3"])?;
+        group.command(&["auto", "resume", NAME])?;
+        ensure!(group.wait_until_healthy()? == 2);
+        cascade(0, 1)?;
+        group.command(&["auto", "resume", NAME])?;
+        group.wait_until_healthy().map(drop)
     }
 
     #[test]
-    fn standby_that_cannot_reload_leaves_the_set() {
+    fn switchover_accepts_cascading_target_but_none_that_rejects_standbys() {
         with_group(&HealingOptions::default(), |group| {
-            break_configuration(group, 2)?;
-            wait_for_standby_names(group, r#"ANY 1 ("pg2")"#)?;
-            ensure!(group.status()?.to_string().contains("cannot reload its configuration: syntax error"));
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn standby_that_ignores_reload_reports_no_final_position() {
-        with_group(&HealingOptions::default(), |group| {
-            group.reconfigure("automatic: { mode: observe }")?;
-            break_configuration(group, 2)?;
-            let run = group.command(&["run", NAME, "failover", "--to", "a2", "--yes", "--detach"])?;
-            let primary = poll_until(RECOVERY_TIMEOUT, "refusal on pg3", || {
-                let shown = group.cluster.baton(&["show", &run, "-o", "json"])?.stdout;
-                ensure!(String::from_utf8_lossy(&shown).contains("a reload did not clear primary_conninfo"));
-                ensure!(group.query(1, "pg_is_in_recovery()")? == "false");
-                Ok(1)
-            })?;
-            group.check_commits(primary)
-        });
-    }
-
-    #[test]
-    fn switchover_is_refused_if_standbys_cannot_log_in_to_target() {
-        with_group(&HealingOptions::default(), |group| {
-            let file = group.servers[1].data().join("pg_hba.conf");
-            std::fs::write(&file, format!("host replication all all reject\n{}", std::fs::read_to_string(&file)?))?;
-            group.sql(1, "SELECT pg_reload_conf()")?;
-            ensure!(group.run("switchover", &["--to", "a2"]).is_err() && group.wait_until_healthy()? == 0);
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn standby_that_follows_another_standby_can_take_over_or_is_repointed() {
-        with_group(&HealingOptions::default(), |group| {
-            let cascade = |host: usize, upstream: usize| {
-                let (name, address) = (&group.servers[host].name, &group.servers[upstream].address);
-                let conninfo = format!("host={address} user=postgres application_name={name}");
-                group.command(&["auto", "pause", NAME])?;
-                group.sql(host, &format!("ALTER SYSTEM SET primary_conninfo = '{conninfo}'"))?;
-                group.sql(host, "SELECT pg_reload_conf()")?;
-                poll_until(RECOVERY_TIMEOUT, "a cascading standby", || {
-                    ensure!(group.query(upstream, "SELECT state FROM pg_stat_replication")? == "streaming");
-                    Ok(())
-                })
-            };
-            cascade(2, 1)?;
-            group.run("switchover", &["--to", "a3"])?;
-            group.command(&["auto", "resume", NAME])?;
-            ensure!(group.wait_until_healthy()? == 2);
-            cascade(0, 1)?;
-            group.command(&["auto", "resume", NAME])?;
-            group.wait_until_healthy().map(drop)
+            promote_and_repoint_cascading_standbys(group)?;
+            refuse_target_that_rejects_standbys(group)
         });
     }
 

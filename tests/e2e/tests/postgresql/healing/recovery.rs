@@ -1,12 +1,12 @@
 //! Recovery from interrupted runs, restored data and failures in the middle of a repair.
 
-use std::{fs, path::PathBuf, time::Instant};
+use std::{fs, time::Instant};
 
 use anyhow::ensure;
 use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, NO_RESTART, RECOVERY_TIMEOUT, with_group};
+use super::fixture::{HOSTS, HealingOptions, NO_RESTART, RECOVERY_TIMEOUT, with_group};
 
 const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
@@ -28,46 +28,6 @@ mod long {
             group.power_off(0)?;
             ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
             group.check_commits(1)
-        });
-    }
-
-    /// The command hangs while the returned file exists, as on a lost NFS server. A streaming standby does not run it.
-    fn hang_restore_command(group: &HealingGroup, standby: usize) -> anyhow::Result<PathBuf> {
-        let flag = group.servers[standby].home.join("archive-hangs");
-        let command = format!("while test -e {}; do sleep 1; done; false", flag.display());
-        fs::write(&flag, "")?;
-        group.sql(standby, &format!("ALTER SYSTEM SET restore_command = '{command}'"))?;
-        group.sql(standby, "SELECT pg_reload_conf()")?;
-        Ok(flag)
-    }
-
-    #[test]
-    fn hanging_restore_command_does_not_block_failover() {
-        with_group(&HealingOptions::default(), |group| {
-            let flags = [hang_restore_command(group, 1)?, hang_restore_command(group, 2)?];
-            // The standbys notice a closed connection at once. Without the old primary, the proof rests on them.
-            group.servers[0].kill()?;
-            group.power_off(0)?;
-            let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
-            group.check_commits(primary)?;
-            flags.iter().try_for_each(fs::remove_file)?;
-            group.end_faults()?;
-            group.wait_until_healthy()?;
-            for standby in [1, 2] {
-                ensure!(group.query(standby, "current_setting('restore_command')")?.contains("archive-hangs"));
-            }
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn hanging_restore_command_does_not_block_switchover() {
-        with_group(&HealingOptions::default(), |group| {
-            hang_restore_command(group, 1)?;
-            group.run("switchover", &["--to", "a2"])?;
-            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
-            ensure!(group.query(1, "current_setting('restore_command')")?.contains("archive-hangs"));
-            group.wait_until_healthy().map(drop)
         });
     }
 
@@ -103,17 +63,6 @@ mod long {
             fs::rename(&backup, &data)?;
             ensure!(group.wait_until_healthy()? != 0, "the restored server is the primary");
             Ok(())
-        });
-    }
-
-    #[test]
-    fn detached_synchronous_standby_completes_proof() {
-        with_group(&HealingOptions::default(), |group| {
-            group.reconfigure("automatic: { repairs: { synchronous: { for: 1h }, rejoin: { for: 1h } } }")?;
-            group.run("detach", &["-i", "member=a3"])?;
-            group.power_off(0)?;
-            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
-            group.check_commits(1)
         });
     }
 
