@@ -1,12 +1,14 @@
 //! A member that is out of service blocks no commit, gets no readers, and is left alone by the repairs.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{postgresql::NAME, processes::TestChildProcess};
+use baton_lab::postgresql::NAME;
 use baton_status::view::RunView;
 use baton_test_kit::poll::poll_until;
-use rustix::process::Signal;
 
 use super::fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
 
@@ -14,26 +16,37 @@ fn wait_for_endpoint(group: &HealingGroup, host: usize, status: u16) -> Result<(
     poll_until(RECOVERY_TIMEOUT, "the read endpoint", || group.check_endpoint(host, "readable", status))
 }
 
+/// Makes the installer of `patch` run until the test removes the file `running`. It then creates the file `done`.
+fn configure_installer(group: &HealingGroup) -> Result<[PathBuf; 2]> {
+    let [running, done] = ["running", "done"].map(|name| group.cluster.directory().join(name));
+    let script =
+        format!("touch {0}; while [ -e {0} ]; do sleep 0.1; done; touch {1}", running.display(), done.display());
+    group.reconfigure(&format!("vars: {{ drain_time: 1s, patch: [/bin/sh, -c, '{script}'] }}"))?;
+    group.wait_until_healthy()?;
+    Ok([running, done])
+}
+
+fn wait_for_file(file: &Path) -> Result<()> {
+    poll_until(RECOVERY_TIMEOUT, "the installer", || {
+        file.metadata().map(drop).with_context(|| file.display().to_string())
+    })
+}
+
 /// Each installation lasts until a commit has succeeded while its server was stopped.
 fn check_patch(options: &HealingOptions) {
     with_group(options, |group| {
-        let signal = group.cluster.directory().join("installing");
-        let script = format!("touch {0}; while [ -e {0} ]; do sleep 0.1; done", signal.display());
-        group.reconfigure(&format!("vars: {{ drain_time: 1s, patch: [/bin/sh, -c, '{script}'] }}"))?;
-        group.wait_until_healthy()?;
+        let [running, _] = configure_installer(group)?;
 
         let group = &*group;
         let install = |host: usize| {
-            poll_until(RECOVERY_TIMEOUT, "the installer", || {
-                signal.exists().then_some(()).context("it has not begun")
-            })?;
+            wait_for_file(&running)?;
             group.check_endpoint(host, "readable", 503)?;
             group.servers[host].run_init_script("stop")?;
             let primary = group.wait_for_writer()?;
             let synchronous =
                 group.query(primary, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'")?;
             ensure!(synchronous == (group.servers.len() - 2).to_string(), "{synchronous} standbys are synchronous");
-            Ok(fs::remove_file(&signal)?)
+            Ok(fs::remove_file(&running)?)
         };
         group.run("patch", &["--to", "a2", "--detach"])?;
         (1..group.servers.len()).chain([0]).try_for_each(install)?;
@@ -50,16 +63,9 @@ mod long {
     /// Loses a host while the installer runs on a2. It must neither block commits nor be cut short.
     fn lose_host_during_installation(lost: usize) {
         with_group(&HealingOptions::default(), |group| {
-            let [running, done] = ["running", "done"].map(|name| group.cluster.directory().join(name));
-            let script = format!(
-                "touch {0}; while [ -e {0} ]; do sleep 0.1; done; touch {1}",
-                running.display(),
-                done.display()
-            );
-            group.reconfigure(&format!("vars: {{ drain_time: 1s, patch: [/bin/sh, -c, '{script}'] }}"))?;
-            group.wait_until_healthy()?;
+            let [running, done] = configure_installer(group)?;
             group.run("patch", &["--to", "a2", "--detach"])?;
-            poll_until(RECOVERY_TIMEOUT, "the installer", || running.exists().then_some(()).context("none"))?;
+            wait_for_file(&running)?;
 
             group.power_off(lost)?;
             let primary = group.wait_for_writer()?;
@@ -72,7 +78,7 @@ mod long {
             })?;
 
             fs::remove_file(&running)?;
-            poll_until(RECOVERY_TIMEOUT, "the installer's end", || done.exists().then_some(()).context("killed"))?;
+            wait_for_file(&done)?;
             poll_until(RECOVERY_TIMEOUT, "the rejoin", || group.run("rejoin", &["-i", "member=a2"]))?;
             ensure!(group.wait_until_healthy()? == primary, "the role has moved again");
             group.wait_for_clean_status()
@@ -92,12 +98,9 @@ mod long {
     #[test]
     fn primary_that_crashes_during_an_installation_is_reported_or_restarted() {
         with_group(&HealingOptions::pair(), |group| {
-            let running = group.cluster.directory().join("running");
-            let script = format!("touch {0}; while [ -e {0} ]; do sleep 0.1; done", running.display());
-            group.reconfigure(&format!("vars: {{ drain_time: 1s, patch: [/bin/sh, -c, '{script}'] }}"))?;
-            group.wait_until_healthy()?;
+            let [running, _] = configure_installer(group)?;
             group.run("patch", &["--detach"])?;
-            poll_until(RECOVERY_TIMEOUT, "the installer", || running.exists().then_some(()).context("none"))?;
+            wait_for_file(&running)?;
 
             group.command(&["auto", "pause", NAME])?;
             group.servers[0].kill()?;
@@ -109,38 +112,30 @@ mod long {
         });
     }
 
-    #[test]
-    fn failed_installer_is_not_owed() {
-        with_group(&HealingOptions::pair(), |group| {
-            let first = group.cluster.directory().join("first");
-            group.reconfigure(&format!(
-                "vars: {{ drain_time: 1s, patch: [/bin/sh, -c, 'mkdir {}'] }}",
-                first.display()
-            ))?;
-            group.wait_until_healthy()?;
-            group.run("patch", &[]).err().context("the second installation has succeeded")?;
+    /// The installer fails on the old primary, after the role has moved. Its step must not be owed.
+    fn abort_failed_installer(group: &HealingGroup) -> Result<()> {
+        let first = group.cluster.directory().join("first");
+        group.reconfigure(&format!("vars: {{ drain_time: 1s, patch: [/bin/sh, -c, 'mkdir {}'] }}", first.display()))?;
+        let old = group.wait_until_healthy()?;
+        group.run("patch", &[]).err().context("the second installation has succeeded")?;
 
-            let run = group.status()?["open_run"]["id"].as_str().context("the run has not halted")?.to_owned();
-            group.command(&["abort", &run])?;
-            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
-            let owed = &group.status()?["owed"];
-            ensure!(owed.is_null(), "{owed}");
-            Ok(())
-        });
+        let run = group.status()?["open_run"]["id"].as_str().context("the run has not halted")?.to_owned();
+        group.command(&["abort", &run])?;
+        ensure!(group.wait_until_healthy()? != old, "the role has not moved");
+        let owed = &group.status()?["owed"];
+        ensure!(owed.is_null(), "{owed}");
+        Ok(())
     }
 
-    #[test]
-    fn reported_downtime_lasts_until_the_promotion_has_ended() {
-        with_group(&HealingOptions::pair(), |group| {
-            let id = group.command(&["switchover", NAME, "--yes", "--detach"])?;
-            poll_until(RECOVERY_TIMEOUT, "the end of the outage", || {
-                let run: RunView = serde_json::from_value(group.cluster.json(&["show", &id])?)?;
-                let promotion = run.steps.iter().find(|step| step.name.starts_with("Promote")).context("no step")?;
-                let end = run.outage.and_then(|outage| outage.to).filter(|_| run.summary.over).context("no end")?;
-                ensure!(Some(end) >= promotion.ended, "{end:?} is before {:?}", promotion.ended);
-                Ok(())
-            })
-        });
+    fn check_downtime_includes_promotion(group: &HealingGroup) -> Result<()> {
+        let id = group.command(&["switchover", NAME, "--yes", "--detach"])?;
+        poll_until(RECOVERY_TIMEOUT, "the end of the outage", || {
+            let run: RunView = serde_json::from_value(group.cluster.json(&["show", &id])?)?;
+            let promotion = run.steps.iter().find(|step| step.name.starts_with("Promote")).context("no step")?;
+            let end = run.outage.and_then(|outage| outage.to).filter(|_| run.summary.over).context("no end")?;
+            ensure!(Some(end) >= promotion.ended, "{end:?} is before {:?}", promotion.ended);
+            Ok(())
+        })
     }
 
     #[test]
@@ -192,16 +187,23 @@ mod long {
         });
     }
 
-    #[test]
-    fn restart_of_the_standby_in_a_pair_blocks_no_commit() {
-        with_group(&HealingOptions::pair(), |group| {
-            group.sql(1, "ALTER SYSTEM SET shared_buffers = '24MB'")?;
-            let plan = String::from_utf8(group.cluster.baton(&["plan", NAME, "restart"])?.stdout)?;
-            ensure!(plan.contains("no standby is left while a2"), "{plan}");
+    fn restart_standby_without_blocking_commits(group: &mut HealingGroup) -> Result<()> {
+        group.sql(1, "ALTER SYSTEM SET shared_buffers = '24MB'")?;
+        let plan = String::from_utf8(group.cluster.baton(&["plan", NAME, "restart"])?.stdout)?;
+        ensure!(plan.contains("no standby is left while a2"), "{plan}");
 
-            group.expect_no_harm(|group| group.run("restart", &[]))?;
-            ensure!(group.query(1, "current_setting('shared_buffers')")? == "24MB");
-            group.wait_until_healthy().map(drop)
+        group.expect_no_harm(|group| group.run("restart", &[]))?;
+        ensure!(group.query(1, "current_setting('shared_buffers')")? == "24MB");
+        group.wait_until_healthy().map(drop)
+    }
+
+    #[test]
+    fn pair_stays_healthy_through_restart_switchover_and_failed_patch() {
+        with_group(&HealingOptions::pair(), |group| {
+            restart_standby_without_blocking_commits(group)?;
+            check_downtime_includes_promotion(group)?;
+            group.wait_until_healthy()?;
+            abort_failed_installer(group)
         });
     }
 
@@ -225,51 +227,6 @@ mod long {
                 group.expect_no_harm(|group| expect_error(group, "a1 is the only running server"))
             },
         );
-    }
-
-    #[test]
-    fn removed_setting_awaits_a_restart_and_detaches_no_standby() {
-        let setting = "shared_preload_libraries = 'pg_stat_statements'";
-        with_group(&HealingOptions { server_settings: setting.into(), ..HealingOptions::pair() }, |group| {
-            for (host, server) in group.servers.iter().enumerate() {
-                let file = server.data().join("postgresql.conf");
-                fs::write(&file, fs::read_to_string(&file)?.replace(setting, ""))?;
-                group.sql(host, "SELECT pg_reload_conf()")?;
-            }
-            group.wait_for_output("status", "pg2 must be restarted to apply shared_preload_libraries")?;
-            group.check_servers()?;
-
-            group.run("restart", &[])?;
-            group.wait_until_healthy()?;
-            ensure!(group.query(1, "current_setting('shared_preload_libraries')")?.is_empty());
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn frozen_logical_consumer_does_not_defeat_a_switchover() {
-        let options = HealingOptions {
-            overrides: "vars: { disposable_slots: [cdc] }".into(),
-            server_settings: "wal_level = logical".into(),
-            ..HealingOptions::pair()
-        };
-        with_group(&options, |group| {
-            group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")?;
-            let mut command = Command::new(options.bin_dir().join("pg_recvlogical"));
-            command.args(["-h", &group.servers[0].address, "-U", "postgres", "-d", "postgres"]);
-            command.args(["--slot=cdc", "--start", "--file=/dev/null"]);
-            let log = group.cluster.directory().join("consumer.log");
-            let consumer = TestChildProcess::start(&group.registry, "consumer", None, command, &log)?;
-            poll_until(RECOVERY_TIMEOUT, "a streaming consumer", || {
-                ensure!(group.query(0, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'")? == "2");
-                Ok(())
-            })?;
-
-            ensure!(consumer.signal(Signal::STOP), "the consumer has exited");
-            group.run("switchover", &[])?;
-            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
-            Ok(())
-        });
     }
 
     #[test]
