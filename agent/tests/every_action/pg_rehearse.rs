@@ -8,22 +8,32 @@ use serde_json::json;
 
 use super::pg::PostgresPairFixture;
 
+const INDEX_THAT_MISSES_ROWS: &str = "CREATE FUNCTION key(n int) RETURNS int IMMUTABLE RETURN n;
+    CREATE INDEX ON t (key(n));
+    CREATE OR REPLACE FUNCTION key(n int) RETURNS int IMMUTABLE RETURN -n";
+
 rows! {
     side by side in long;
-    rehearsal_refuses_primary_and_copy_with_outside_links("pg.rehearse");
+    rehearsal_passes_only_on_a_sound_copy_of_a_standby("pg.rehearse");
 }
 
-async fn rehearsal_refuses_primary_and_copy_with_outside_links(rehearse: &'static str) {
+async fn rehearsal_passes_only_on_a_sound_copy_of_a_standby(rehearse: &'static str) {
     let pair = PostgresPairFixture::new().await;
     let (agent, directory) = (pair.agent(), pair.home.path().join("copies"));
     fs::create_dir(&directory).expect("made");
     let link = format!("cp -a {0}/base {0}/global $PGDATA; ln -s {0}/pg_wal $PGDATA", pair.b.data().display());
     let cases = [
-        (&pair.a, json!([]), "is not a running standby"),
-        (&pair.b, json!(["/bin/sh", "-c", link]), "pg_wal leads to"),
-        (&pair.b, json!([]), "5 checks passed"),
+        ("", &pair.a, json!([]), "is not a running standby"),
+        ("", &pair.b, json!(["/bin/sh", "-c", link]), "pg_wal leads to"),
+        ("", &pair.b, json!([]), "5 checks passed"),
+        (INDEX_THAT_MISSES_ROWS, &pair.b, json!([]), "t_key_idx in postgres"),
     ];
-    for (server, restore, expected) in cases {
+    for (sql, server, restore, expected) in cases {
+        if !sql.is_empty() {
+            pair.a.run(sql).await.expect("a change");
+            pair.a.run("CHECKPOINT").await.expect("a checkpoint");
+            pair.a.wait_for_standbys(1).await.expect("the standby has replayed both");
+        }
         agent.next_run();
         let params = json!({
             "server": server.location(), "directory": directory, "share_volume": true, "min_free": "1MiB",

@@ -249,20 +249,6 @@ mod long {
     }
 
     #[test]
-    fn index_that_misses_rows_fails_the_rehearsal() {
-        with_group(&HealingOptions { sites: SITES.into(), ..HealingOptions::default() }, |group| {
-            let function = |body| format!("CREATE OR REPLACE FUNCTION key(n int) RETURNS int IMMUTABLE RETURN {body}");
-            group.sql(0, &function("n"))?;
-            group
-                .sql(0, "CREATE TABLE keyed AS SELECT generate_series(1, 100) AS n; CREATE INDEX ON keyed (key(n))")?;
-            group.sql(0, &function("-n"))?;
-            replay_checkpoint(group)?;
-            configure(group, "")?;
-            expect_failure(group, "keyed_key_idx in postgres").map(drop)
-        });
-    }
-
-    #[test]
     fn pgbackrest_backup_is_restored_and_its_damage_found() {
         let archive = Archive::new(Tool::PgBackRest).expect("an archive");
         let options = HealingOptions { sites: SITES.into(), ..archive.options() };
