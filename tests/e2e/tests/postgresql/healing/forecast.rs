@@ -119,43 +119,45 @@ mod long {
         });
     }
 
-    #[test]
-    fn mistyped_replication_secret_raises_alert_until_corrected() {
-        with_group(&HealingOptions { requires_password: true, ..HealingOptions::default() }, |group| {
-            let secret = group.cluster.directory().join(HOSTS[1]).join("secrets/replication");
-            let correct = fs::read_to_string(&secret)?;
-            fs::write(&secret, "mistyped")?;
-            let alert = wait_for_alert(group, "BTN-0840")?;
-            ensure!(alert["says"].to_string().contains(HOSTS[1]), "{alert}");
-            let forecast = group.status()?["forecast"][1].clone();
-            ensure!(forecast["to"] == "a2", "the target would be left without a standby: {forecast}");
-            fs::write(&secret, correct)?;
-            poll_until(RECOVERY_TIMEOUT, "end of the alert", || {
-                let alerts = group.status()?["matters"].clone();
-                ensure!(alerts.is_null(), "{alerts}");
-                Ok(())
-            })
-        });
+    fn mistype_and_correct_secret(group: &HealingGroup) -> Result<()> {
+        let secret = group.cluster.directory().join(HOSTS[1]).join("secrets/replication");
+        let correct = fs::read_to_string(&secret)?;
+        fs::write(&secret, "mistyped")?;
+        let alert = wait_for_alert(group, "BTN-0840")?;
+        ensure!(alert["says"].to_string().contains(HOSTS[1]), "{alert}");
+        let forecast = group.status()?["forecast"][1].clone();
+        ensure!(forecast["to"] == "a2", "the target would be left without a standby: {forecast}");
+        fs::write(&secret, correct)?;
+        poll_until(RECOVERY_TIMEOUT, "end of the alert", || {
+            let alerts = group.status()?["matters"].clone();
+            ensure!(alerts.is_null(), "{alerts}");
+            Ok(())
+        })
     }
 
     /// An expired certificate has the same effect: the standbys keep their connections, and no new one works.
+    fn lose_primary_that_refuses_logins(group: &mut HealingGroup) -> Result<()> {
+        let rules = group.servers[0].data().join("pg_hba.conf");
+        let correct = fs::read_to_string(&rules)?;
+        fs::write(&rules, format!("host replication all all reject\n{correct}"))?;
+        group.sql(0, "SELECT pg_reload_conf()")?;
+
+        let alert = wait_for_alert(group, "BTN-0840")?;
+        ensure!(alert["says"].to_string().contains(&format!("to {}:", group.servers[0].address)), "{alert}");
+        group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+        ensure!(group.clients.current_writer() == Some(0), "the failed login has caused a failover");
+
+        group.power_off(0)?;
+        poll_until(RECOVERY_TIMEOUT, "commits on a new primary", || {
+            group.clients.current_writer().filter(|writer| *writer != 0).context("no standby commits").map(drop)
+        })
+    }
+
     #[test]
-    fn primary_that_refuses_logins_raises_alert_and_can_fail_over() {
-        with_group(&HealingOptions::default(), |group| {
-            let rules = group.servers[0].data().join("pg_hba.conf");
-            let correct = fs::read_to_string(&rules)?;
-            fs::write(&rules, format!("host replication all all reject\n{correct}"))?;
-            group.sql(0, "SELECT pg_reload_conf()")?;
-
-            let alert = wait_for_alert(group, "BTN-0840")?;
-            ensure!(alert["says"].to_string().contains(&format!("to {}:", group.servers[0].address)), "{alert}");
-            group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
-            ensure!(group.clients.current_writer() == Some(0), "the failed login has caused a failover");
-
-            group.power_off(0)?;
-            poll_until(RECOVERY_TIMEOUT, "commits on a new primary", || {
-                group.clients.current_writer().filter(|writer| *writer != 0).context("no standby commits").map(drop)
-            })
+    fn failing_replication_logins_raise_alert_without_preventing_failover() {
+        with_group(&HealingOptions { requires_password: true, ..HealingOptions::default() }, |group| {
+            mistype_and_correct_secret(group)?;
+            lose_primary_that_refuses_logins(group)
         });
     }
 
@@ -201,38 +203,35 @@ mod long {
         });
     }
 
-    #[test]
-    fn forecast_covers_role_that_bypasses_synchronous_replication() {
-        with_group(&healthy_case(&["east"; 2], Replication::Synchronous, "host").options(), |group| {
-            group.sql(0, "CREATE ROLE importer")?;
-            for (value, expected) in [("local", ["none", "possible"]), ("off", ["possible"; 2]), ("on", ["none"; 2])] {
-                group.sql(0, &format!("ALTER ROLE importer SET synchronous_commit = {value}"))?;
-                poll_until(RECOVERY_TIMEOUT, "forecast for the role's setting", || {
-                    let forecast = group.status()?["forecast"].clone();
-                    ensure!(
-                        forecast[0]["data_loss"] == expected[0] && forecast[1]["data_loss"] == expected[1],
-                        "{forecast}"
-                    );
-                    Ok(())
-                })?;
-            }
-            Ok(())
-        });
+    fn check_forecast_for_asynchronous_role(group: &HealingGroup) -> Result<()> {
+        group.sql(0, "CREATE ROLE importer")?;
+        for (value, expected) in [("local", ["none", "possible"]), ("off", ["possible"; 2]), ("on", ["none"; 2])] {
+            group.sql(0, &format!("ALTER ROLE importer SET synchronous_commit = {value}"))?;
+            poll_until(RECOVERY_TIMEOUT, "forecast for the role's setting", || {
+                let forecast = group.status()?["forecast"].clone();
+                ensure!(
+                    forecast[0]["data_loss"] == expected[0] && forecast[1]["data_loss"] == expected[1],
+                    "{forecast}"
+                );
+                Ok(())
+            })?;
+        }
+        Ok(())
     }
 
     #[test]
-    fn stalled_synchronous_standby_raises_alert_about_commits() {
+    fn status_reports_commits_that_bypass_or_await_the_standby() {
         let case = healthy_case(&["east"; 2], Replication::Synchronous, "host");
         // The primary lists a standby that has stalled as streaming until this timeout.
-        with_group(
-            &HealingOptions { server_settings: "wal_sender_timeout = 0".to_owned(), ..case.options() },
-            |group| {
-                group.servers[0].pause_wal_senders();
-                let alert = wait_for_alert(group, "commits on a1 are blocked");
-                group.end_faults()?;
-                alert.map(drop)
-            },
-        );
+        let options = HealingOptions { server_settings: "wal_sender_timeout = 0".to_owned(), ..case.options() };
+        with_group(&options, |group| {
+            check_forecast_for_asynchronous_role(group)?;
+
+            group.servers[0].pause_wal_senders();
+            let alert = wait_for_alert(group, "commits on a1 are blocked");
+            group.end_faults()?;
+            alert.map(drop)
+        });
     }
 
     #[test]
