@@ -68,6 +68,7 @@ mod pg_obstructed_moves;
 mod pg_rehearse;
 mod pg_rejoins;
 mod pg_unreplicated;
+mod pg_upkeep;
 mod pgbouncer;
 mod replica;
 mod snapshot;
