@@ -36,6 +36,7 @@ mod open_runs;
 mod proving_standbys;
 mod repair_conditions;
 mod slots;
+mod subscriptions;
 
 const LOSS_TIME: Moment = Moment(10_000_000);
 /// Each member has the name of its host.

@@ -20,6 +20,7 @@ use crate::repairs::{start_failover, started, with_repairs};
 use crate::samples::data_loss_estimate;
 
 mod discard_permits;
+mod kept_setting;
 mod standby_data;
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];

@@ -86,6 +86,7 @@ fn only_a_failing_promotion_is_a_problem_of_the_standby() {
     for (findings, expected) in [
         (json!({ "drawbacks": ["all connection slots are in use"] }), (None, true, 0)),
         (json!({ "cannot_take_over": "its tablespace is missing" }), (Some(StandbyProblem::Broken), false, 0)),
+        (json!({ "low_setting": "max_connections is 50" }), (Some(StandbyProblem::Broken), false, 0)),
         (json!({ "not_checked": { "frozen disks": "it timed out" } }), (None, false, 1)),
     ] {
         let member = assess_standby(&PostgreSql, [&primary, &standby], &[(1, json!({}), findings)]);
