@@ -13,7 +13,7 @@ const OVERRIDES: &str = "automatic: { cooldown: 1s, grace: 3s }";
 /// Longer than the grace period and the time for which a crash loop must hold.
 const FAILOVER_TIME: Duration = Duration::from_secs(9);
 
-pub(super) fn crash(group: &HealingGroup, host: usize) -> Result<()> {
+fn crash(group: &HealingGroup, host: usize) -> Result<()> {
     let checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
     let pid: i32 = poll_until(RECOVERY_TIMEOUT, "a checkpointer", || Ok(group.query(host, checkpointer)?.parse()?))?;
     Ok(kill_process(Pid::from_raw(pid).context("no pid")?, Signal::KILL)?)

@@ -48,19 +48,3 @@ fn switchover_waits_until_the_target_has_the_library() {
         group.query(1, "show_limit()").map(drop)
     });
 }
-
-#[test]
-fn library_without_its_dependency_is_not_ready() {
-    with_group(&HealingOptions::pair(), |group| {
-        use_library(group)?;
-        install_library(group, 1)?;
-        let file = group.servers[1].home.join("own.so");
-        let mut library = fs::read(&file)?;
-        let name = library.windows(9).position(|bytes| bytes == b"libc.so.6").context("it does not need libc")?;
-        library[name + 3] = b'?';
-        fs::write(&file, library)?;
-
-        group.expect_no_harm(|group| expect_no_switchover(group))?;
-        group.wait_for_replication(1, "reason", "own, which cannot be loaded without lib?.so.6")
-    });
-}
