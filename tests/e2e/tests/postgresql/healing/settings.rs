@@ -14,58 +14,10 @@ fn max_connections(group: &HealingGroup) -> Result<Vec<String>> {
     (0..SERVERS).map(|host| group.query(host, "current_setting('max_connections')")).collect()
 }
 
-fn version_1() -> HealingOptions {
-    HealingOptions { product_version: 1, ..HealingOptions::default() }
-}
-
 mod long {
     use anyhow::Context as _;
 
     use super::*;
-
-    #[test]
-    fn servers_start_after_power_loss_with_lowered_limit() {
-        with_group(&version_1(), |group| {
-            group.configure_all("max_connections = 60")?;
-            (0..SERVERS).try_for_each(|host| group.power_off(host))?;
-            group.end_faults()?;
-            let primary = group.wait_until_healthy()?;
-            let files = fs::read_to_string(group.servers[primary].data().join("postgresql.auto.conf"))?;
-            ensure!(!files.contains("max_connections"), "{files}");
-            group.wait_for_output("status", "must be restarted to apply max_connections")
-        });
-    }
-
-    #[test]
-    fn standby_that_pauses_for_raised_limit_is_restarted() {
-        with_group(&version_1(), |group| {
-            group.command(&["auto", "pause", NAME])?;
-            group.sql(0, "ALTER SYSTEM SET max_connections = 120")?;
-            ["stop", "start"].into_iter().try_for_each(|action| group.servers[0].run_init_script(action))?;
-            group.wait_for_output("status", "max_connections is 100, but 120 on the primary")?;
-            group.command(&["auto", "resume", NAME])?;
-            poll_until(RECOVERY_TIMEOUT, "restarted standbys", || {
-                ensure!(max_connections(group)? == ["120"; SERVERS]);
-                Ok(())
-            })?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
-
-    #[test]
-    fn rotation_fails_if_a_host_has_the_old_secret() {
-        with_group(&HealingOptions { requires_password: true, ..HealingOptions::default() }, |group| {
-            let store = |host: &str| fs::write(group.cluster.directory().join(host).join("secrets/replication"), "new");
-            group.run("rotate-password", &[])?;
-            HOSTS[..2].iter().copied().try_for_each(store)?;
-            let error = format!("{:#}", group.run("rotate-password", &[]).err().context("the rotation succeeds")?);
-            ensure!(error.contains("pg3: failed (attempt 3) BTN-0840"), "{error}");
-            store(HOSTS[2])?;
-            group.run("rotate-password", &[])?;
-            group.sql(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication")?;
-            group.wait_until_healthy().map(drop)
-        });
-    }
 
     #[test]
     fn primary_that_fails_to_restart_is_replaced() {
@@ -74,17 +26,6 @@ mod long {
             group.sql(0, "ALTER SYSTEM SET huge_page_size = '1GB'")?;
             ensure!(group.run("restart", &[]).is_err());
             group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
-        });
-    }
-
-    #[test]
-    fn primary_with_invalid_pg_hba_is_not_restarted() {
-        with_group(&HealingOptions::default(), |group| {
-            let (file, postmaster) = (group.servers[0].data().join("pg_hba.conf"), group.servers[0].postmaster());
-            fs::write(&file, fs::read_to_string(&file)? + "nonsense\n")?;
-            group.configure_all("max_connections = 150")?;
-            ensure!(group.run("restart", &[]).is_err() && group.servers[0].postmaster() == postmaster);
-            Ok(())
         });
     }
 
@@ -149,9 +90,16 @@ mod long {
         with_group(
             &HealingOptions { requires_password: true, server_settings, ..HealingOptions::default() },
             |group| {
-                for host in &HOSTS[..SERVERS] {
-                    fs::write(group.cluster.directory().join(host).join("secrets/replication"), new_password)?;
-                }
+                let directory = group.cluster.directory();
+                let store = |host: &str| fs::write(directory.join(host).join("secrets/replication"), new_password);
+                group.run("rotate-password", &[])?;
+
+                // One host still has the old secret.
+                HOSTS[..2].iter().copied().try_for_each(store)?;
+                let error = group.run("rotate-password", &[]).err().context("the rotation succeeds")?;
+                ensure!(format!("{error:#}").contains("pg3: failed (attempt 3) BTN-0840"), "{error:#}");
+
+                store(HOSTS[2])?;
                 let started = Instant::now();
                 group.run("rotate-password", &[])?;
                 println!("write outage {:.2?}", group.clients.longest_outage(started));

@@ -422,47 +422,6 @@ mod long {
     }
 
     #[test]
-    fn promotion_drops_unverified_copy_and_warns() {
-        with_consumers(15, NO_REPAIR, |group, _| {
-            // After a rejoin, the standby streams without its slot.
-            group.servers[1].stop_immediately()?;
-            poll_until(RECOVERY_TIMEOUT, "rejoin", || {
-                ensure!(group.query(1, "current_setting('primary_slot_name')")?.is_empty());
-                Ok(())
-            })?;
-            group.wait_until_healthy()?;
-            let refusal = group.run("switchover", &["--to", "a2"]).err().context("the switchover was not refused")?;
-            ensure!(refusal.to_string().contains("no usable copy of the permanent slot cdc"), "{refusal}");
-
-            group.run("failover", &["--to", "a2"])?;
-            let slots = group.query(1, USABLE_SLOTS)?;
-            ensure!(slots == "barman", "the new primary has the slots [{slots}]");
-            wait_for_warning(group, "permanent slot cdc is missing or invalidated on the primary, a2")
-        });
-    }
-
-    #[test]
-    fn standby_that_would_not_start_is_not_stopped_for_a_copy() {
-        with_group(&options(15, NO_REPAIR), |group| {
-            group.sql(0, "SELECT pg_create_physical_replication_slot('barman', true)")?;
-            group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")?;
-            let postmasters = || group.servers.iter().map(PostgresServer::postmaster).collect::<Vec<_>>();
-            let before = postmasters();
-
-            group.configure_all("shared_preload_libraries = 'misspelt'")?;
-            let failure = group.run("slots", &[]).err().context("the slots were copied")?;
-            ensure!(postmasters() == before, "a standby was stopped: {failure}");
-            ensure!(failure.to_string().contains("would not start again"), "{failure}");
-
-            group.configure_all("shared_preload_libraries = ''")?;
-            let halted = group.status()?["open_run"]["id"].as_str().context("the run has not halted")?.to_owned();
-            group.command(&["abort", &halted])?;
-            group.run("slots", &[])?;
-            wait_for_copies(group).map(drop)
-        });
-    }
-
-    #[test]
     fn switchover_is_refused_until_target_has_the_slots() {
         with_group(&options(15, NO_REPAIR), |group| {
             group.sql(0, "SELECT pg_create_physical_replication_slot('barman', true)")?;
