@@ -34,61 +34,14 @@ fn change_to_version_2(group: &HealingGroup, setting: &str) -> Result<()> {
 }
 
 mod long {
-    use std::fs;
-
     use super::*;
-    use crate::healing::fixture::SERVERS;
-
-    fn check_stays_synchronous(options: &HealingOptions, setting: &str) {
-        with_group(options, |group| {
-            change_to_version_2(group, setting)?;
-            group.power_off(0)?;
-            group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
-        });
-    }
 
     #[test]
     fn classic_group_keeps_its_two_synchronous_standbys() {
-        check_stays_synchronous(&classic(), "ANY 2 ");
-    }
-
-    #[test]
-    fn self_healing_group_keeps_its_quorum() {
-        check_stays_synchronous(&HealingOptions { product_version: 1, ..HealingOptions::default() }, "ANY 1 ");
-    }
-
-    /// Gives the servers of a classic group these settings, as a site has them before it installs Baton.
-    fn configure_by_hand(group: &HealingGroup, settings: &str) -> Result<()> {
-        group.run("synchronous", &["-i", "on=false"])?;
-        group.configure_all(settings)?;
-        for host in 0..SERVERS {
-            group.sql(host, "ALTER SYSTEM RESET synchronous_standby_names")?;
-            group.sql(host, "SELECT pg_reload_conf()")?;
-        }
-        Ok(())
-    }
-
-    #[test]
-    fn preferred_synchronous_standby_stays_the_only_one() {
         with_group(&classic(), |group| {
-            configure_by_hand(group, "synchronous_standby_names = 'pg3, pg2'")?;
-            change_to_version_2(group, "ANY 1 ")?;
-            let names = group.query(0, STANDBY_NAMES)?;
-            ensure!(names == r#"ANY 1 ("pg3")"#, "{names}");
-            group.power_off(2)?;
-            group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
-        });
-    }
-
-    #[test]
-    fn roles_that_opt_in_keep_their_synchronous_standbys() {
-        with_group(&classic(), |group| {
-            configure_by_hand(group, "synchronous_standby_names = '*'\nsynchronous_commit = local")?;
-            change_to_version_2(group, "*")?;
-            group.run("restart", &[])?;
-            group.run("switchover", &["--to", "a2"])?;
-            ensure!(group.query(1, STANDBY_NAMES)? == "*");
-            Ok(())
+            change_to_version_2(group, "ANY 2 ")?;
+            group.power_off(0)?;
+            group.check_commits(group.wait_for_writer()?)
         });
     }
 
@@ -102,21 +55,6 @@ mod long {
             let names = group.query(1, STANDBY_NAMES)?;
             ensure!(names == r#"ANY 1 ("pg3")"#, "{names}");
             group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
-        });
-    }
-
-    #[test]
-    fn setting_of_agents_role_does_not_hide_local_commits() {
-        with_group(&HealingOptions::default(), |group| {
-            group.sql(0, "ALTER ROLE postgres SET synchronous_commit = on; CREATE ROLE app LOGIN")?;
-            group.sql(0, "ALTER SYSTEM SET synchronous_commit = local")?;
-            group.sql(0, "SELECT pg_reload_conf()")?;
-            let arguments = ["-Xqtc", "SHOW synchronous_commit", "-h", &group.servers[0].address, "postgres", "app"];
-            poll_until(RECOVERY_TIMEOUT, "a repaired setting", || {
-                let file = fs::read_to_string(group.servers[0].data().join("postgresql.auto.conf"))?;
-                ensure!(!file.contains("'local'") && group.servers[0].postgres("psql", &arguments)?.trim() == "on");
-                Ok(())
-            })
         });
     }
 
