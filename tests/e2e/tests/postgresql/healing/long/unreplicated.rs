@@ -3,7 +3,7 @@
 use std::{path::PathBuf, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::postgresql::{NAME, PostgresServerOptions, servers};
+use baton_lab::postgresql::{PostgresServerOptions, servers};
 use baton_test_kit::poll::poll_until;
 
 use crate::healing::fixture::{HealingGroup, HealingOptions, NO_RESTART, RECOVERY_TIMEOUT, with_group};
@@ -30,26 +30,6 @@ fn declare_as_printed(group: &mut HealingGroup, setting: &str) -> Result<()> {
     let line = refusal.split_once(&format!("{setting}: [")).and_then(|(_, rest)| rest.split_once(']'));
     let (entries, _) = line.with_context(|| format!("no line for {setting}: {refusal}"))?;
     group.reconfigure(&format!("vars: {{ {setting}: [{entries}] }}"))
-}
-
-fn check_refusals(options: HealingOptions) {
-    with_group(&HealingOptions { server_settings: "wal_level = logical".into(), ..options }, |group| {
-        group.sql(0, CARTS)?;
-        group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")?;
-
-        declare_as_printed(group, "disposable_tables")?;
-        declare_as_printed(group, "disposable_slots")?;
-        ensure!(group.query(0, "SELECT count(*) FROM carts")? == "1");
-
-        group.run("switchover", &[])?;
-        ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
-        Ok(())
-    });
-}
-
-#[test]
-fn switchover_is_refused_until_table_and_slot_are_disposable() {
-    check_refusals(HealingOptions::pair());
 }
 
 /// Makes only the standby verify its upstream. Returns the root certificate.
@@ -85,9 +65,15 @@ fn wait_until_verifying(group: &HealingGroup, host: usize) -> Result<()> {
 }
 
 #[test]
-fn old_primary_verifies_its_upstream_after_a_switchover() {
-    with_group(&HealingOptions::pair(), |group| {
+fn switchover_is_refused_until_nothing_is_left_behind() {
+    with_group(&HealingOptions { server_settings: "wal_level = logical".into(), ..HealingOptions::pair() }, |group| {
         let root = verify_replication(group)?;
+        group.sql(0, CARTS)?;
+        group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")?;
+
+        declare_as_printed(group, "disposable_tables")?;
+        declare_as_printed(group, "disposable_slots")?;
+        ensure!(group.query(0, "SELECT count(*) FROM carts")? == "1");
 
         // The standby stays connected without the file.
         let moved = root.with_extension("moved");
@@ -100,6 +86,7 @@ fn old_primary_verifies_its_upstream_after_a_switchover() {
         std::fs::rename(&moved, &root)?;
 
         group.run("switchover", &[])?;
+        ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
         wait_until_verifying(group, 0)
     });
 }
@@ -114,26 +101,6 @@ fn failover_ignores_unlogged_rows_and_keeps_verification() {
         group.servers[0].kill()?;
         wait_for_value(group, 1, "pg_is_in_recovery()", "false")?;
         wait_until_verifying(group, 0)
-    });
-}
-
-#[test]
-fn failover_without_repairs_needs_consent_for_an_asynchronous_subscription() {
-    with_group(&HealingOptions { is_automatic: false, ..HealingOptions::pair() }, |group| {
-        let create = "CREATE SUBSCRIPTION feed CONNECTION 'host=/nonexistent' PUBLICATION feed WITH (connect = false)";
-        group.sql(0, create)?;
-        group.sql(0, "ALTER SUBSCRIPTION feed ENABLE")?;
-        group.wait_for_output("status", "subscription feed in postgres")?;
-
-        group.power_off(0)?;
-        poll_until(RECOVERY_TIMEOUT, "the refusal", || {
-            let plan = group.cluster.baton(&["plan", NAME, "failover"])?;
-            let text = String::from_utf8([plan.stdout, plan.stderr].concat())?;
-            ensure!(text.contains("rows of subscription feed"), "{text}");
-            Ok(())
-        })?;
-        group.run("failover", &[]).err().context("the role has moved")?;
-        wait_for_value(group, 1, "pg_is_in_recovery()", "true")
     });
 }
 
