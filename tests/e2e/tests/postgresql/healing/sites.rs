@@ -17,7 +17,7 @@ use super::{
 const SITES: [&str; 4] = ["east", "west", "west", "east"];
 const NO_COOLDOWN: &str = "automatic: { cooldown: 1s, grace: 3s }";
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 enum Loss {
     Host,
     Site,
@@ -105,70 +105,69 @@ fn check_loss(group: &mut HealingGroup, wanted: &str, loss: Loss) -> Result<()> 
     group.check_commits(wait_until_protected(group, wanted)?)
 }
 
-fn check_before_and_after_move(wanted: &str, loss: Loss) {
+/// Moves the primary to the other site.
+fn move_primary(group: &HealingGroup, wanted: &str) -> Result<()> {
+    let primary = wait_until_protected(group, wanted)?;
+    let to = (0..SITES.len()).find(|&host| SITES[host] != SITES[primary]).context("another site")?;
+    group.run("switchover", &["--to", MEMBERS[to]])
+}
+
+fn with_sites(wanted: &str, test: impl FnOnce(&mut HealingGroup) -> Result<()> + Send) {
     let options = HealingOptions { sites: SITES.to_vec(), ..HealingOptions::with_overrides(NO_COOLDOWN) };
     with_group(&options, |group| {
         let setting = &read_code_blocks("how-to/two-data-centres.md")[0].text;
         group.reconfigure(&setting.replace("site: other", &format!("site: {wanted}")))?;
-        check_loss(group, wanted, loss)?;
-        let primary = wait_until_protected(group, wanted)?;
-        let to = (0..SITES.len()).find(|&host| SITES[host] != SITES[primary]).context("another site")?;
-        group.run("switchover", &["--to", MEMBERS[to]])?;
-        check_loss(group, wanted, loss)?;
-        if loss == Loss::Link {
-            ensure!(SITES[wait_until_protected(group, wanted)?] == "west");
-            check_loss(group, wanted, loss)?;
+        test(group)
+    });
+}
+
+/// A host and the link are lost with the primary at either site. Only east can be lost as a whole.
+fn check_every_loss(wanted: &str) {
+    with_sites(wanted, |group| {
+        for (site, loss) in [
+            ("east", Loss::Site),
+            ("west", Loss::Link),
+            ("east", Loss::Link),
+            ("west", Loss::Host),
+            ("east", Loss::Host),
+        ] {
+            if SITES[wait_until_protected(group, wanted)?] != site {
+                move_primary(group, wanted)?;
+            }
+            check_loss(group, wanted, loss).with_context(|| format!("{loss:?} lost, with the primary at {site}"))?;
         }
         Ok(())
     });
 }
 
-macro_rules! site_tests {
-    ($($wanted:ident),*) => {$(
-        mod $wanted {
-            use super::super::*;
-
-            #[test]
-            fn lost_host_ends_as_forecast() {
-                check_before_and_after_move(stringify!($wanted), Loss::Host);
-            }
-
-            #[test]
-            fn lost_site_ends_as_forecast() {
-                check_before_and_after_move(stringify!($wanted), Loss::Site);
-            }
-
-            #[test]
-            fn lost_link_ends_as_forecast() {
-                check_before_and_after_move(stringify!($wanted), Loss::Link);
-            }
-        }
-    )*};
-}
-
 mod long {
-    site_tests!(any, same);
+    use super::*;
 
-    mod other {
-        use super::super::*;
+    #[test]
+    fn losses_end_as_forecast_with_standbys_at_any_site() {
+        check_every_loss("any");
+    }
+
+    #[test]
+    fn losses_end_as_forecast_with_standbys_at_the_same_site() {
+        check_every_loss("same");
+    }
+
+    #[test]
+    fn losses_end_as_forecast_with_standbys_at_the_other_site() {
+        check_every_loss("other");
+    }
+
+    mod release {
+        use super::*;
 
         #[test]
-        fn lost_host_ends_as_forecast() {
-            check_before_and_after_move("other", Loss::Host);
-        }
-
-        #[test]
-        fn lost_link_ends_as_forecast() {
-            check_before_and_after_move("other", Loss::Link);
-        }
-
-        mod release {
-            use super::*;
-
-            #[test]
-            fn lost_site_ends_as_forecast() {
-                check_before_and_after_move("other", Loss::Site);
-            }
+        fn lost_site_ends_as_forecast() {
+            with_sites("other", |group| {
+                check_loss(group, "other", Loss::Site)?;
+                move_primary(group, "other")?;
+                check_loss(group, "other", Loss::Site)
+            });
         }
     }
 }
