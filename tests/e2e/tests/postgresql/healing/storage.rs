@@ -43,23 +43,67 @@ mod long {
     /// Below the time after which a write counts as hung, although two such stalls exceed it.
     const STALL: Duration = Duration::from_secs(18);
 
-    #[test]
-    fn stalling_disk_causes_no_failover() {
-        with_group(&separate_wal(), |group| {
-            let started = group.query(0, "pg_postmaster_start_time()")?;
-            for _ in 0..2 {
-                wal_disk(group)?.freeze()?;
-                thread::sleep(STALL);
-                wal_disk(group)?.thaw()?;
-                ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "the primary has moved");
-            }
-            ensure!(group.query(0, "pg_postmaster_start_time()")? == started, "the primary was restarted");
+    fn check_stalls_stop_no_primary(group: &HealingGroup) -> Result<()> {
+        let started = group.query(0, "pg_postmaster_start_time()")?;
+        for _ in 0..2 {
+            wal_disk(group)?.freeze()?;
+            thread::sleep(STALL);
+            wal_disk(group)?.thaw()?;
+            ensure!(group.wait_for_writer()? == 0, "the primary has moved");
+        }
+        ensure!(group.query(0, "pg_postmaster_start_time()")? == started, "the primary was restarted");
+        Ok(())
+    }
+
+    fn check_idle_primary_writes_no_wal(group: &HealingGroup) -> Result<()> {
+        const IDLE_TIME: Duration = Duration::from_secs(20);
+
+        group.sql(0, "ALTER TABLE commits RENAME TO paused; ALTER TABLE paused SET (autovacuum_enabled = off)")?;
+        // PostgreSQL itself writes a few more records after the last transaction.
+        poll_until(2 * RECOVERY_TIMEOUT, "a period without WAL", || {
+            let before = group.query(0, "pg_current_wal_insert_lsn()")?;
+            thread::sleep(IDLE_TIME);
+            let after = group.query(0, "pg_current_wal_insert_lsn()")?;
+            ensure!(before == after, "the WAL grew from {before} to {after}");
             Ok(())
+        })?;
+        group.sql(0, "ALTER TABLE paused RENAME TO commits")
+    }
+
+    fn check_frozen_journal_stops_no_heartbeats(group: &mut HealingGroup) -> Result<()> {
+        const SILENCE_LIMIT: Duration = Duration::from_secs(15);
+
+        let directory = group.cluster.agent_directory(HOSTS[2]);
+        let disk = LoopDisk::mount(&directory.join("disk"))?;
+        group.cluster.kill_agent(HOSTS[2]);
+        disk.adopt(&directory.join("state"))?;
+        group.cluster.start_agent(&group.registry, HOSTS[2])?;
+        group.cluster.wait_for_agents(&HOSTS[..3], RECOVERY_TIMEOUT)?;
+        group.wait_until_healthy()?;
+
+        disk.freeze()?;
+        // The agent writes the new leader to its journal.
+        let leader = group.cluster.leader()?;
+        group.cluster.kill_coordinator(leader);
+        thread::sleep(SILENCE_LIMIT);
+        let host = &group.status()?["members"][2]["hosts"][0];
+        ensure!(host["reached_by"].as_array().is_some_and(|all| all.len() == 2), "the agent is silent: {host}");
+        Ok(())
+    }
+
+    #[test]
+    fn disk_monitoring_does_no_harm() {
+        let server_settings = "archive_mode = on\narchive_command = '/bin/true'\narchive_timeout = 3s".to_owned();
+        with_group(&HealingOptions { server_settings, ..separate_wal() }, |group| {
+            check_idle_primary_writes_no_wal(group)?;
+            group.wait_until_healthy()?;
+            check_stalls_stop_no_primary(group)?;
+            check_frozen_journal_stops_no_heartbeats(group)
         });
     }
 
     #[test]
-    fn frozen_primary_raises_alert_that_names_the_disk() {
+    fn frozen_classic_primary_raises_alert_until_failover_is_enabled() {
         let options = HealingOptions { overrides: "automatic: { mode: observe }".to_owned(), ..separate_wal() };
         with_group(&HealingOptions { is_self_healing: false, ..options }, |group| {
             wal_disk(group)?.freeze()?;
@@ -67,52 +111,16 @@ mod long {
                 let alerts = read_alerts(group)?;
                 ensure!(alerts.iter().any(|alert| alert.is_critical && alert.text.contains("WAL disk")), "{alerts:?}");
                 Ok(())
-            })
-        });
-    }
+            })?;
 
-    #[test]
-    fn idle_primary_writes_no_wal() {
-        const IDLE_TIME: Duration = Duration::from_secs(20);
-        let server_settings = "archive_mode = on\narchive_command = '/bin/true'\narchive_timeout = 3s".to_owned();
-        with_group(&HealingOptions { server_settings, ..HealingOptions::default() }, |group| {
-            group.sql(0, "ALTER TABLE commits RENAME TO paused; ALTER TABLE paused SET (autovacuum_enabled = off)")?;
-            // PostgreSQL itself writes a few more records after the last transaction.
-            poll_until(2 * RECOVERY_TIMEOUT, "a period without WAL", || {
-                let before = group.query(0, "pg_current_wal_insert_lsn()")?;
-                thread::sleep(IDLE_TIME);
-                let after = group.query(0, "pg_current_wal_insert_lsn()")?;
-                ensure!(before == after, "the WAL grew from {before} to {after}");
+            wal_disk(group)?.thaw()?;
+            poll_until(RECOVERY_TIMEOUT, "the end of the alert", || {
+                let alerts = read_alerts(group)?;
+                ensure!(alerts.iter().all(|alert| !alert.is_critical), "{alerts:?}");
                 Ok(())
-            })
-        });
-    }
-
-    #[test]
-    fn agent_with_frozen_journal_keeps_sending_heartbeats() {
-        const SILENCE_LIMIT: Duration = Duration::from_secs(15);
-        with_group(&separate_wal(), |group| {
-            let directory = group.cluster.agent_directory(HOSTS[2]);
-            let disk = LoopDisk::mount(&directory.join("disk"))?;
-            group.cluster.kill_agent(HOSTS[2]);
-            disk.adopt(&directory.join("state"))?;
-            group.cluster.start_agent(&group.registry, HOSTS[2])?;
-            group.cluster.wait_for_agents(&HOSTS[..3], RECOVERY_TIMEOUT)?;
-            group.wait_until_healthy()?;
-            disk.freeze()?;
-            // The agent writes the new leader to its journal.
-            let leader = group.cluster.leader()?;
-            group.cluster.kill_coordinator(leader);
-            thread::sleep(SILENCE_LIMIT);
-            let host = &group.status()?["members"][2]["hosts"][0];
-            ensure!(host["reached_by"].as_array().is_some_and(|all| all.len() == 2), "the agent is silent: {host}");
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn classic_primary_on_frozen_data_disk_is_replaced() {
-        with_group(&HealingOptions { is_self_healing: false, ..separate_wal() }, |group| {
+            })?;
+            group.reconfigure("automatic: { mode: on }")?;
+            ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
             expect_failover(group, &group.disks[0], "data disk")
         });
     }
