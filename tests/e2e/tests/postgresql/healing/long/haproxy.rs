@@ -87,33 +87,28 @@ fn check_missing_endpoint_warning(group: &mut HealingGroup) -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn haproxy_reaching_only_one_agent_raises_warning() {
-    with_group(&HealingOptions::pair(), |group| {
-        let _haproxy = start_haproxy(group, &[])?;
-        check_missing_endpoint_warning(group)
-    });
-}
+/// Returns an HAProxy that lists both servers, after one that lists only the primary has raised the warning.
+fn check_unlisted_server_warning(group: &HealingGroup) -> Result<TestChildProcess> {
+    let incomplete = start_haproxy(group, &["pg2"])?;
+    wait_for_readers(group, 0)?;
+    wait_for_warning(group, NO_CHECKS, true)?;
 
-#[test]
-fn haproxy_listing_only_one_server_raises_warning() {
-    with_group(&HealingOptions::pair(), |group| {
-        let incomplete = start_haproxy(group, &["pg2"])?;
-        wait_for_readers(group, 0)?;
-        wait_for_warning(group, NO_CHECKS, true)?;
-
-        drop(incomplete);
-        let _haproxy = start_haproxy(group, &[])?;
-        wait_for_readers(group, 1)?;
-        wait_for_warning(group, NO_CHECKS, false)
-    });
+    drop(incomplete);
+    let haproxy = start_haproxy(group, &[])?;
+    wait_for_readers(group, 1)?;
+    wait_for_warning(group, NO_CHECKS, false)?;
+    Ok(haproxy)
 }
 
 #[test]
 fn haproxy_moves_writers_and_readers_off_a_lost_host() {
     let options = HealingOptions::pair();
     with_group(&options, |group| {
-        let _haproxy = start_haproxy(group, &[])?;
+        let _haproxy = check_unlisted_server_warning(group)?;
+        check_missing_endpoint_warning(group)?;
+        group.wait_until_healthy()?;
+        group.wait_for_automatic_failover_forecast()?;
+
         let locate = || async { Ok("host=127.0.0.1 port=5000".to_owned()) };
         let writer = EstablishedClient::start(&group.runtime, "HAProxy", &options.bin_dir(), locate);
         let wait_for_writer = || {

@@ -5,6 +5,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::namespaces::network;
 use baton_test_kit::poll::poll_until;
+use tokio::task::JoinHandle;
 use tokio_postgres::NoTls;
 
 use crate::healing::{
@@ -38,12 +39,34 @@ fn recover(group: &mut HealingGroup, primary: usize) -> Result<()> {
     Ok(())
 }
 
+/// Starts a query through PgBouncer that no TCP timeout would end.
+fn start_endless_query(group: &mut HealingGroup) -> Result<JoinHandle<Result<(), tokio_postgres::Error>>> {
+    for command in ["SET tcp_keepalive = 0", "SET tcp_user_timeout = 0", "RECONNECT"] {
+        group.routing_host()?.pgbouncer.run_admin_command(command)?;
+    }
+    let (address, port, password) = (network::address(ROUTING_NODE), pgbouncer::PORT, pgbouncer::PASSWORD);
+    let login = format!("host={address} port={port} dbname=orders user=postgres password={password}");
+    let client = group.runtime.spawn(async move {
+        let (client, connection) = tokio_postgres::connect(&login, NoTls).await?;
+        tokio::join!(client.batch_execute("SELECT pg_sleep(3600)"), connection).0
+    });
+
+    poll_until(RECOVERY_TIMEOUT, "a running query", || {
+        let running = "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(3600)'";
+        ensure!(group.query(0, running)? == "1");
+        Ok(())
+    })?;
+    Ok(client)
+}
+
 #[test]
 fn failover_without_dns_server_resumes_pgbouncer_and_catches_up() {
     with_group(&with_all_routes(""), |group| {
+        let query = start_endless_query(group)?;
         group.routing_host()?.bind.stop()?;
         group.power_off(0)?;
         let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+        poll_until(RECOVERY_TIMEOUT, "the query's end", || query.is_finished().then_some(()).context("it hangs"))?;
         wait_for_move_without(group, Route::Dns, ObservedAlert::reports_owed_steps)?;
 
         // The owed steps must not block the rejoin, and the rejoin must not clear their alert.
@@ -76,29 +99,5 @@ fn switchover_with_stopped_pgbouncer_makes_old_primary_a_standby() {
         let reports_pgbouncer = |alert: &ObservedAlert| alert.is_critical && alert.text.contains("serving/pgbouncer");
         wait_for_move_without(group, Route::PgBouncer, reports_pgbouncer)?;
         recover(group, 1)
-    });
-}
-
-#[test]
-fn failover_frees_pgbouncer_clients_without_tcp_timeouts() {
-    with_group(&HealingOptions { routes: vec![Route::PgBouncer], ..HealingOptions::default() }, |group| {
-        for command in ["SET tcp_keepalive = 0", "SET tcp_user_timeout = 0", "RECONNECT"] {
-            group.routing_host()?.pgbouncer.run_admin_command(command)?;
-        }
-        let (address, port, password) = (network::address(ROUTING_NODE), pgbouncer::PORT, pgbouncer::PASSWORD);
-        let login = format!("host={address} port={port} dbname=orders user=postgres password={password}");
-        let client = group.runtime.spawn(async move {
-            let (client, connection) = tokio_postgres::connect(&login, NoTls).await?;
-            tokio::join!(client.batch_execute("SELECT pg_sleep(3600)"), connection).0
-        });
-        poll_until(RECOVERY_TIMEOUT, "a running query", || {
-            let running = "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(3600)'";
-            ensure!(group.query(0, running)? == "1");
-            Ok(())
-        })?;
-
-        group.power_off(0)?;
-        poll_until(RECOVERY_TIMEOUT, "the query's end", || client.is_finished().then_some(()).context("it hangs"))?;
-        group.wait_for_routes(Instant::now())
     });
 }
