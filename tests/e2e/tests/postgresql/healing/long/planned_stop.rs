@@ -20,11 +20,23 @@ fn check_whole(group: &HealingGroup) -> Result<()> {
     group.wait_for_clean_status()
 }
 
+/// A private start, as `pg_upgrade` does it, must not end the stop.
+fn check_private_start(group: &HealingGroup) -> Result<()> {
+    let server = &group.servers[0];
+    let [data, log] = [server.data(), server.home.join("log")].map(|path| path.display().to_string());
+    server.postgres("pg_ctl", &["start", "-D", &data, "-l", &log, "-o", "-p 50432 -c listen_addresses=''"])?;
+    group.wait_for_output("status", "started without a TCP address")?;
+    server.postgres("pg_ctl", &["stop", "-D", &data])?;
+    ensure!(group.status()?["automatic"]["group_stopped"] == true, "the pause has ended");
+    Ok(())
+}
+
 #[test]
 fn stopped_group_waits_for_its_primary_and_heals_again_afterwards() {
     with_group(&HealingOptions::default(), |group| {
         group.sql(0, CACHE)?;
         stop(group)?;
+        check_private_start(group)?;
         group.run("start", &[])?;
         check_whole(group)?;
 
@@ -43,23 +55,5 @@ fn stopped_group_waits_for_its_primary_and_heals_again_afterwards() {
         group.power_off(0)?;
         ensure!(group.wait_for_writer()? != 0, "a1 commits without power");
         Ok(())
-    });
-}
-
-#[test]
-fn private_start_for_pg_upgrade_does_not_end_the_stop() {
-    with_group(&HealingOptions::pair(), |group| {
-        group.sql(0, CACHE)?;
-        stop(group)?;
-
-        let server = &group.servers[0];
-        let [data, log] = [server.data(), server.home.join("log")].map(|path| path.display().to_string());
-        server.postgres("pg_ctl", &["start", "-D", &data, "-l", &log, "-o", "-p 50432 -c listen_addresses=''"])?;
-        group.wait_for_output("status", "started without a TCP address")?;
-        server.postgres("pg_ctl", &["stop", "-D", &data])?;
-        ensure!(group.status()?["automatic"]["group_stopped"] == true, "the pause has ended");
-
-        group.run("start", &[])?;
-        check_whole(group)
     });
 }

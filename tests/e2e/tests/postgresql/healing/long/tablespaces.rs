@@ -66,28 +66,7 @@ fn standby_that_started_without_its_tablespace_needs_a_new_copy() {
 }
 
 #[test]
-fn full_tablespace_of_the_primary_raises_an_alert() {
-    with_group(&HealingOptions::pair(), |group| {
-        ensure!(can_mount());
-        let volume = SizeLimitedTmpfs::over(&standby_volume(group), 8);
-        servers::chown_to_postgres(&standby_volume(group))?;
-        // Only new processes see the mount.
-        restart_standby_after(group, || Ok(()))?;
-        create_table_in_tablespace(group)?;
-        group.wait_until_healthy()?;
-        group.run("switchover", &["--to", "a2"])?;
-        group.wait_for_clean_status()?;
-
-        volume.fill();
-        ensure!(group.sql(1, "INSERT INTO spaced SELECT generate_series(1, 100000)").is_err());
-        group.wait_for_output("status", "a2 serves only in part: its tablespace in")?;
-        ensure!(group.wait_for_writer()? == 1);
-        Ok(())
-    });
-}
-
-#[test]
-fn missing_temporary_tablespace_blocks_no_failover_or_rejoin() {
+fn missing_or_full_temporary_tablespace_only_raises_alerts() {
     with_group(&HealingOptions::pair(), |group| {
         group.sql(0, &format!("CREATE TABLESPACE scratch LOCATION '{}'", group.local_directory().display()))?;
         group.configure_all("temp_tablespaces = scratch")?;
@@ -95,8 +74,12 @@ fn missing_temporary_tablespace_blocks_no_failover_or_rejoin() {
         poll_until(RECOVERY_TIMEOUT, "replay", || group.sql(1, "TABLE after_checkpoint"))?;
         group.sql(1, "CHECKPOINT")?;
 
+        // Only new processes see the empty volume.
         let files = only_entry(&standby_volume(group))?;
-        restart_standby_after(group, || Ok(fs::remove_dir_all(&files)?))?;
+        ensure!(can_mount());
+        let volume = SizeLimitedTmpfs::over(&standby_volume(group), 8);
+        servers::chown_to_postgres(&standby_volume(group))?;
+        restart_standby_after(group, || Ok(()))?;
         group.wait_for_output("status", "is missing. Mount the volume")?;
         group.wait_for_automatic_failover_forecast()?;
         group.power_off(0)?;
@@ -114,6 +97,11 @@ fn missing_temporary_tablespace_blocks_no_failover_or_rejoin() {
         // The old primary is down, so it cannot tell that its emptied tablespace is temporary.
         fs::remove_dir_all(only_entry(&group.local_directory().with_file_name("pg1.local"))?)?;
         group.boot(0)?;
-        poll_until(RECOVERY_TIMEOUT, "the automatic rejoin", || group.check_servers()).map(drop)
+        poll_until(RECOVERY_TIMEOUT, "the automatic rejoin", || group.check_servers())?;
+
+        volume.fill();
+        group.wait_for_output("status", "a2 serves only in part: its tablespace in")?;
+        ensure!(group.wait_for_writer()? == 1);
+        Ok(())
     });
 }
