@@ -25,6 +25,8 @@ use super::{
     case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
 };
 
+mod single_actions;
+
 rows! {
     side by side in long;
     role_moves_despite_crashes(
@@ -40,7 +42,7 @@ const PASSWORD: &str = "lab-password";
 
 struct ServerPair {
     servers: [MariaDbServer; 2],
-    _registry: TestProcessRegistry,
+    registry: TestProcessRegistry,
     _network: LoopbackAddressRange,
     _directory: tempfile::TempDir,
 }
@@ -63,7 +65,7 @@ impl ServerPair {
             .map(|id| MariaDbServer::new(flavor, directory.path(), id.into(), network.address(id).to_string(), 3308));
         let tls = if flavor == Flavor::MariaDb { "" } else { ", MASTER_SSL=1" };
         mariadb::install_group(&registry, &mut servers, PASSWORD, tls).expect("two servers");
-        Self { servers, _registry: registry, _network: network, _directory: directory }
+        Self { servers, registry, _network: network, _directory: directory }
     }
 
     fn with_server(&self, host: usize, mut params: Value) -> Value {
