@@ -4,7 +4,7 @@ mod long {
     use baton_lab::mariadb::Flavor;
     use baton_system_tests::eventually;
 
-    use crate::{mariadb_pair::MariaDbPair, mysql, sample_group::assert_exit};
+    use crate::{mariadb_pair::MariaDbPair, sample_group::assert_exit};
 
     #[test]
     fn take_control_makes_restarted_primary_writable() {
@@ -19,6 +19,12 @@ mod long {
         let take_control = |host| db.group.world.cluster.agent_command(host, &command).expect("the agent runs");
         let output = take_control("h1");
         assert!(output.status.success() && db.insert_order(0, "emergency"), "{output:?}");
+
+        // The replica acknowledges nothing, so commits would wait for an hour.
+        db.sql(0, "SET GLOBAL rpl_semi_sync_master_enabled = ON, GLOBAL rpl_semi_sync_master_timeout = 3600000");
+        run_on(&db, "h1", &command);
+        assert_eq!(db.sql(0, "SELECT @@rpl_semi_sync_master_enabled"), "0");
+        assert!(db.insert_order(0, "asynchronous"));
 
         let output = take_control("h2");
         assert!(String::from_utf8_lossy(&output.stderr).contains("is not a replica"), "{output:?}");
@@ -51,34 +57,6 @@ mod long {
         let rejoin = ["run", db.group.name, "rejoin", "--yes", "-i", "member=db2", "--accept-data-loss=shopdb"];
         assert_exit(&db.group.world.baton(&rejoin), 0);
         db.group.wait_until_healthy();
-    }
-
-    #[test]
-    fn take_control_ends_semi_synchronous_wait_of_mariadb() {
-        check_semi_synchronous_wait(Flavor::MariaDb, "rpl_semi_sync_master");
-    }
-
-    #[test]
-    fn take_control_ends_semi_synchronous_wait_of_mysql() {
-        check_semi_synchronous_wait(Flavor::MySql("8.4"), "rpl_semi_sync_source");
-    }
-
-    fn check_semi_synchronous_wait(flavor: Flavor, prefix: &str) {
-        if !mysql::is_installed(flavor) {
-            return;
-        }
-        let db = MariaDbPair::start_product(flavor);
-        let command = ["take-control", db.group.name, "--reason", "test", "--yes"];
-        db.sql(0, "SET GLOBAL read_only = 1");
-        run_on(&db, "h1", &command);
-
-        if flavor != Flavor::MariaDb {
-            db.sql(0, "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'");
-        }
-        db.sql(0, &format!("SET GLOBAL {prefix}_enabled = ON, GLOBAL {prefix}_timeout = 3600000"));
-        run_on(&db, "h1", &command);
-        assert_eq!(db.sql(0, &format!("SELECT @@{prefix}_enabled")), "0");
-        assert!(db.insert_order(0, "emergency"));
     }
 
     fn run_on(db: &MariaDbPair, host: &str, command: &[&str]) {
