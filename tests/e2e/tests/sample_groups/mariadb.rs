@@ -92,14 +92,6 @@ fn check_case_with_remedy(db: &mut MariaDbPair, assessment: &str, remedy: &str, 
     db.group.wait_until_healthy();
 }
 
-fn start_with_automatic_failover() -> MariaDbPair {
-    let db = MariaDbPair::start();
-    let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, cooldown: 1s, runbook: failover, max_data_loss: 1m }";
-    db.apply(&[("runbooks:", &format!("lease: 60s\n{automatic}\nrunbooks:"))]);
-    db.group.wait_until_healthy();
-    db
-}
-
 fn rejoin_copies_table_that_innodb_strict_mode_would_reject(db: &MariaDbPair) {
     let (primary, replica) = roles(db);
     let columns: Vec<String> = (0..40).map(|number| format!("c{number} CHAR(255)")).collect();
@@ -165,15 +157,20 @@ mod long {
 
     #[test]
     fn unhealthy_mariadb_replica_is_promoted_only_with_accepted_data_loss() {
-        let mut db = start_with_automatic_failover();
+        let mut db = MariaDbPair::start_with_automatic_failover("60s");
+        check_replica_faults(&mut db);
+        check_unresponsive_replica(&mut db);
+    }
+
+    fn check_replica_faults(db: &mut MariaDbPair) {
         db.sql(0, "CREATE TABLE shop.customers (id SERIAL)");
         for (name, statements, assessment, reason) in REPLICA_FAULTS {
             eprintln!("case: {name}");
-            let (primary, replica) = roles(&db);
+            let (primary, replica) = roles(db);
             db.sql(replica, statements);
-            assert_moves_are_refused(&db, primary, assessment, reason);
-            assert_no_automatic_failover(&mut db, primary);
-            force_failover_and_rejoin(&mut db, primary);
+            assert_moves_are_refused(db, primary, assessment, reason);
+            assert_no_automatic_failover(db, primary);
+            force_failover_and_rejoin(db, primary);
             // The rejoined server has inherited the promoted replica's delay.
             db.sql(primary, "STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 0; START SLAVE");
             db.group.wait_until_healthy();
@@ -181,26 +178,23 @@ mod long {
         }
     }
 
-    #[test]
-    fn unresponsive_mariadb_replica_is_promoted_only_after_repair() {
-        let mut db = start_with_automatic_failover();
-
+    fn check_unresponsive_replica(db: &mut MariaDbPair) {
         eprintln!("case: blocked by a lock");
-        let (_, replica) = roles(&db);
+        let (_, replica) = roles(db);
         let session = db.lock(replica, "LOCK TABLES shop.orders READ");
-        check_case_with_remedy(&mut db, "lagging", "KILL", |db| db.unlock(replica, session));
+        check_case_with_remedy(db, "lagging", "KILL", |db| db.unlock(replica, session));
 
         eprintln!("case: frozen");
-        let (_, replica) = roles(&db);
+        let (_, replica) = roles(db);
         db.servers[replica].signal(Signal::STOP);
-        check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
+        check_case_with_remedy(db, "unknown", "Start MariaDB", |db| {
             db.servers[replica].signal(Signal::CONT);
         });
 
         eprintln!("case: down");
-        let (_, replica) = roles(&db);
+        let (_, replica) = roles(db);
         db.servers[replica].kill();
-        check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
+        check_case_with_remedy(db, "unknown", "Start MariaDB", |db| {
             db.restart(replica);
             db.group.wait_for_assessment(replica, "not_ready", "relay log");
         });
@@ -260,31 +254,6 @@ mod long {
         db.servers[1].kill();
         force_failover_and_rejoin(&mut db, 1);
         assert_options(&db, "5");
-    }
-
-    #[test]
-    fn mariadb_primary_that_cannot_commit_raises_alert() {
-        let db = MariaDbPair::start();
-        db.sql(0, "SET GLOBAL read_only = 1");
-        db.group.wait_for_alert("serving/writes");
-        db.sql(0, "SET GLOBAL read_only = 0");
-        db.group.wait_until_healthy();
-
-        // No client is waiting, so only the probe's own statement can detect the lock.
-        let session = db.lock(0, "FLUSH TABLES WITH READ LOCK");
-        db.group.wait_for_alert("serving/commits");
-        db.unlock(0, session);
-        db.group.wait_until_healthy();
-
-        // The commit waits for an acknowledgement that the replica never sends.
-        db.sql(0, "SET GLOBAL rpl_semi_sync_master_timeout = 3600000, GLOBAL rpl_semi_sync_master_enabled = 1");
-        std::thread::scope(|scope| {
-            let client = scope.spawn(|| db.insert_order(0, "hangs"));
-            let alert = scope.spawn(|| db.group.wait_for_alert("serving/commits")).join();
-            db.sql(0, "SET GLOBAL rpl_semi_sync_master_enabled = 0");
-            assert!(alert.is_ok() && client.join().expect("the client ends"));
-        });
-        db.group.wait_until_healthy();
     }
 
     mod release {

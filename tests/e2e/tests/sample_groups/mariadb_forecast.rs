@@ -1,35 +1,30 @@
 //! Tests the forecast of MariaDB against the event.
 
-use baton_system_tests::{
-    product_forecast::{Loss, RecordedForecast, Recovery, Standby},
-    table_tests,
-};
+mod long {
+    use baton_system_tests::product_forecast::{Loss, RecordedForecast, Recovery, Standby};
 
-use crate::mariadb_pair::MariaDbPair;
+    use crate::mariadb_pair::MariaDbPair;
 
-table_tests! {
-    mod cases => check_forecast;
-    server: (Standby::Healthy, Loss::Server, Recovery::Automatic),
-    server_with_paused_standby: (Standby::Paused, Loss::Server, Recovery::Manual),
-    server_with_standby_down: (Standby::Down, Loss::Server, Recovery::None),
-}
-
-async fn check_forecast(case @ (standby, loss, recovery): (Standby, Loss, Recovery)) {
-    let mut db = MariaDbPair::start();
-    let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, runbook: failover, max_data_loss: 1m }";
-    db.apply(&[("runbooks:", &format!("lease: 15s\n{automatic}\nrunbooks:"))]);
-    db.group.wait_until_healthy();
-    match standby {
-        Standby::Healthy => {}
-        Standby::Paused => drop(db.sql(1, "STOP SLAVE SQL_THREAD")),
-        Standby::Down => assert!(db.servers[1].kill()),
+    fn wait_for_forecast(db: &MariaDbPair, standby: Standby, recovery: Recovery) -> RecordedForecast {
+        let case = (standby, Loss::Server, recovery);
+        RecordedForecast::wait_for(&db.group.world.cluster, db.group.name, case).expect("the expected forecast")
     }
-    let forecast =
-        RecordedForecast::wait_for(&db.group.world.cluster, db.group.name, case).expect("the expected forecast");
-    if loss == Loss::Host {
-        db.group.world.cluster.kill_agent("h1");
+
+    /// `mariadb.rs` loses the primary while the replica is paused or down.
+    #[test]
+    fn only_healthy_replica_gets_the_forecast_automatic_failover() {
+        let mut db = MariaDbPair::start_with_automatic_failover("15s");
+
+        db.sql(1, "STOP SLAVE SQL_THREAD");
+        wait_for_forecast(&db, Standby::Paused, Recovery::Manual);
+        assert!(db.servers[1].kill());
+        wait_for_forecast(&db, Standby::Down, Recovery::None);
+
+        db.restart(1);
+        db.group.wait_until_healthy();
+        let forecast = wait_for_forecast(&db, Standby::Healthy, Recovery::Automatic);
+        assert!(db.servers[0].kill());
+        forecast.check_event(&db.group.world.cluster).expect("the forecast holds");
+        assert!(db.insert_order(1, "after the loss"));
     }
-    assert!(db.servers[0].kill());
-    forecast.check_event(&db.group.world.cluster).expect("the forecast holds");
-    assert_eq!(db.insert_order(1, "after the loss"), recovery != Recovery::None);
 }

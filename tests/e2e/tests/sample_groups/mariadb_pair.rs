@@ -43,6 +43,14 @@ impl MariaDbPair {
         db
     }
 
+    pub fn start_with_automatic_failover(lease: &str) -> Self {
+        let db = Self::start();
+        let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, cooldown: 1s, runbook: failover, max_data_loss: 1m }";
+        db.apply(&[("runbooks:", &format!("lease: {lease}\n{automatic}\nrunbooks:"))]);
+        db.group.wait_until_healthy();
+        db
+    }
+
     /// Like [`Self::start`], but uses the built-in product and another port, and Baton's user must use TLS.
     pub fn start_product(flavor: Flavor) -> Self {
         let (files, product) = (tempfile::tempdir().expect("a directory"), flavor.name());

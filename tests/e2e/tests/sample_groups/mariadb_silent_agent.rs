@@ -17,12 +17,7 @@ mod long {
 
     #[test]
     fn dead_agent_causes_no_failover_until_server_is_read_only() {
-        let mut db = MariaDbPair::start();
-        let automatic =
-            "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, runbook: failover, max_data_loss: 1m }";
-        db.apply(&[("runbooks:", &format!("lease: {{ lasts: 10s, stop_within: 3s }}\n{automatic}\nrunbooks:"))]);
-        db.group.wait_until_healthy();
-
+        let mut db = MariaDbPair::start_with_automatic_failover("{ lasts: 10s, stop_within: 3s }");
         db.group.world.cluster.kill_agent("h1");
         wait_for_status(&db, "the probes of h1 still pass from h2");
         assert!(db.insert_order(0, "without agent") && !db.insert_order(1, "on the replica"));

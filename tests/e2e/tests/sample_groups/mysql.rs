@@ -50,40 +50,43 @@ mod long {
     use super::*;
 
     #[test]
-    fn mysql_rejoin_saves_data_despite_option_files_of_other_jobs() {
+    fn mysql_rejoin_saves_the_replicas_own_writes() {
         let Some(db) = start("8.4") else { return };
+        check_option_files_of_other_jobs(&db);
+        check_unlogged_writes(&db);
+    }
+
+    fn check_option_files_of_other_jobs(db: &MariaDbPair) {
         let write_options = |text: &str| std::fs::write(db.files.path().join("my.cnf"), text).expect("written");
         let filters = "[mysqldump]\nignore-table=shop.orders\n[mysqlbinlog]\ndatabase=other\n";
         write_options(filters);
-        write_on_replica(&db, 1, "INSERT INTO shop.orders VALUES (1000000, 'errant')");
-        assert!(rejoin(&db, 1));
-        assert_eq!(count_saved_files(&db, "errant-", "'errant'"), 1);
+        write_on_replica(db, 1, "INSERT INTO shop.orders VALUES (1000000, 'errant')");
+        assert!(rejoin(db, 1));
+        assert_eq!(count_saved_files(db, "errant-", "'errant'"), 1);
 
-        write_on_replica(&db, 1, "INSERT INTO shop.orders VALUES (1000000, 'purged')");
-        purge_binary_logs(&db, 1);
+        write_on_replica(db, 1, "INSERT INTO shop.orders VALUES (1000000, 'purged')");
+        purge_binary_logs(db, 1);
         write_options(&format!("{filters}[client]\nssl-mode=REQUIRED\n"));
         assert_exit(&db.group.rejoin(1), 3);
         assert_eq!(db.count(1, "purged"), "1");
         db.group.world.baton(&["abort", "shopdb-2", "-r", "to edit the file", "--watch"]);
         write_options(filters);
-        assert!(rejoin(&db, 1));
-        assert_eq!(count_saved_files(&db, "dump-", "'purged'"), 1);
+        assert!(rejoin(db, 1));
+        assert_eq!(count_saved_files(db, "dump-", "'purged'"), 1);
     }
 
-    #[test]
-    fn mysql_rejoin_saves_unlogged_writes_unless_dump_is_off() {
-        let Some(db) = start("8.4") else { return };
+    fn check_unlogged_writes(db: &MariaDbPair) {
         let write_unlogged = |note: &str| {
-            write_on_replica(&db, 1, &format!("SET sql_log_bin = 0; INSERT INTO shop.orders VALUES (1000000, {note})"));
+            write_on_replica(db, 1, &format!("SET sql_log_bin = 0; INSERT INTO shop.orders VALUES (1000000, {note})"));
         };
         write_unlogged("'unlogged'");
-        assert!(rejoin(&db, 1));
-        assert_eq!(count_saved_files(&db, "dump-", "'unlogged'"), 1);
+        assert!(rejoin(db, 1));
+        assert_eq!(count_saved_files(db, "dump-", "'unlogged'"), 1);
 
         write_unlogged("'given up'");
         let without_dump = ["run", "shopdb", "rejoin", "--yes", "-i", "member=db2", "-i", "dump=false"];
         assert_exit(&db.group.world.baton(&without_dump), 0);
-        assert_eq!(count_saved_files(&db, "dump-", "'given up'"), 0);
+        assert_eq!(count_saved_files(db, "dump-", "'given up'"), 0);
     }
 
     #[test]
