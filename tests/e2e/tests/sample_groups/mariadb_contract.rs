@@ -9,7 +9,7 @@ use baton_lab::{
 };
 use baton_system_tests::{
     contract::{self, Case, Loss, ProductLab},
-    contract_tests,
+    contract_tests, table_tests,
 };
 
 use crate::{mariadb_pair::MariaDbPair, mysql};
@@ -33,8 +33,17 @@ macro_rules! flavor_tests {
 
 flavor_tests! {
     mariadb: Flavor::MariaDb => [release lost_host],
-    mysql_8: Flavor::MySql("8.4") => [release lost_host],
-    mysql_9: Flavor::MySql("9") => [move_and_failover],
+    mysql_8: Flavor::MySql("8.4") => [except lost_database, release lost_host],
+}
+
+table_tests! {
+    mod lost_host => check_lost_host;
+    mysql_9: Flavor::MySql("9"),
+}
+
+/// This case ends with a planned move.
+async fn check_lost_host(flavor: Flavor) {
+    check_contract(flavor, Case::Failover(Loss::Host)).await;
 }
 
 async fn check_contract(flavor: Flavor, case: Case) {

@@ -4,34 +4,21 @@ use anyhow::{Result, ensure};
 use baton_lab::{cluster::TestBatonCluster, mariadb::Flavor};
 use baton_system_tests::{
     contract::{self, Case, Loss, ProductLab},
-    contract_tests,
+    table_tests,
 };
 
 use super::fixture::{GROUP, MySqlHosts, SEMI_SYNC_TRIO};
 
-mod mariadb {
-    use super::*;
-
-    contract_tests!(check_flavor, move_and_failover);
-
-    async fn check_flavor(case: Case) {
-        check_contract(Flavor::MariaDb, case).await;
-    }
+table_tests! {
+    mod lost_host => check_lost_host;
+    mariadb: Flavor::MariaDb,
+    mysql_8: Flavor::MySql("8.4"),
 }
 
-mod mysql_8 {
-    use super::*;
-
-    contract_tests!(check_flavor, move_and_failover);
-
-    async fn check_flavor(case: Case) {
-        check_contract(Flavor::MySql("8.4"), case).await;
-    }
-}
-
-async fn check_contract(flavor: Flavor, case: Case) {
+/// This case ends with a planned move.
+async fn check_lost_host(flavor: Flavor) {
     let Some(mut hosts) = MySqlHosts::start(flavor, SEMI_SYNC_TRIO).expect("a healthy group") else { return };
-    let result = contract::check(&mut hosts, case).await;
+    let result = contract::check(&mut hosts, Case::Failover(Loss::Host)).await;
     result.inspect_err(|_| hosts.print_diagnostics()).expect("the contract holds");
 }
 
