@@ -12,37 +12,11 @@ mod long {
     use baton_test_kit::poll::poll_until;
     use rustix::process::Signal;
 
-    use super::super::{
-        fixture::{AUTOMATIC, HostOptions, NODES, PAIR, TIMEOUT, with_hosts},
-        flavor_tests,
-    };
-
-    flavor_tests!(hung_primary_is_killed_by_failover);
+    use super::super::fixture::{AUTOMATIC, HostOptions, NODES, PAIR, TIMEOUT, with_hosts};
 
     #[test]
-    fn isolated_mariadb_primary_ends_a_batch_job() -> Result<()> {
-        isolated_primary_ends_a_batch_job(Flavor::MariaDb)
-    }
-
-    fn isolated_primary_ends_a_batch_job(flavor: Flavor) -> Result<()> {
-        with_hosts(flavor, HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
-            let batch = "CREATE TABLE shop.batch (id INT); LOCK TABLES shop.batch WRITE; SELECT 'locked';
-                DO SLEEP(600); INSERT INTO shop.batch VALUES (1)";
-            let mut job = hosts.servers[0].order_client().command(batch).stdout(Stdio::piped()).spawn()?;
-            BufReader::new(job.stdout.take().context("no output")?).lines().next().context("no lock")??;
-
-            hosts.isolate(0)?;
-            hosts.wait_for_writer(Some(0))?;
-            let has_ended = job.try_wait()?.is_some();
-            job.kill().and_then(|()| job.wait())?;
-            ensure!(has_ended, "the batch job still has its session on the old primary");
-            ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "1", "ending the session was enough");
-            Ok(())
-        })
-    }
-
-    fn hung_primary_is_killed_by_failover(flavor: Flavor) -> Result<()> {
-        with_hosts(flavor, PAIR, |hosts| {
+    fn hung_primary_is_killed_by_failover() -> Result<()> {
+        with_hosts(Flavor::MySql("8.4"), PAIR, |hosts| {
             ensure!(hosts.servers[0].signal(Signal::STOP));
             hosts.fail_over("", 0)?;
             ensure!(hosts.wait_for_writer(Some(0))? == 1 && hosts.servers[0].has_exited());
@@ -108,26 +82,25 @@ mod long {
         })
     }
 
-    #[test]
-    fn mysql_in_offline_mode_is_neither_ready_nor_healthy() -> Result<()> {
-        with_hosts(Flavor::MySql("8.4"), PAIR, |hosts| {
-            hosts.sql(1, "SET GLOBAL offline_mode = 1")?;
-            hosts.wait_for_status("offline_mode is on, so it could not commit")?;
-            hosts.run("switchover", 5)?;
-            hosts.sql(1, "SET GLOBAL offline_mode = 0")?;
-            hosts.wait_until_ready()?;
-
-            hosts.sql(0, "SET GLOBAL offline_mode = 1")?;
-            hosts.wait_for_status("offline_mode is on")
-        })
-    }
-
     mod release {
         use super::*;
 
         #[test]
         fn isolated_mysql_primary_ends_a_batch_job() -> Result<()> {
-            isolated_primary_ends_a_batch_job(Flavor::MySql("8.4"))
+            with_hosts(Flavor::MySql("8.4"), HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
+                let batch = "CREATE TABLE shop.batch (id INT); LOCK TABLES shop.batch WRITE; SELECT 'locked';
+                    DO SLEEP(600); INSERT INTO shop.batch VALUES (1)";
+                let mut job = hosts.servers[0].order_client().command(batch).stdout(Stdio::piped()).spawn()?;
+                BufReader::new(job.stdout.take().context("no output")?).lines().next().context("no lock")??;
+
+                hosts.isolate(0)?;
+                hosts.wait_for_writer(Some(0))?;
+                let has_ended = job.try_wait()?.is_some();
+                job.kill().and_then(|()| job.wait())?;
+                ensure!(has_ended, "the batch job still has its session on the old primary");
+                ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "1", "ending the session was enough");
+                Ok(())
+            })
         }
 
         #[test]

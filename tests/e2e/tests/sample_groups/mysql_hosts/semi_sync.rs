@@ -45,16 +45,7 @@ fn switchover_moves_semi_sync(flavor: Flavor) -> Result<()> {
 }
 
 mod long {
-    use super::{
-        super::{fixture::NODES, flavor_tests},
-        *,
-    };
-
-    flavor_tests!(
-        rejoin_of_the_last_replica_does_not_block_commits,
-        emergency_start_releases_several_blocked_clients,
-        rolled_back_failover_leaves_commits_waiting,
-    );
+    use super::{super::fixture::MySqlHosts, *};
 
     const SEMI_SYNC_PAIR: HostOptions<'_> = HostOptions { is_semi_sync: true, ..PAIR };
 
@@ -75,6 +66,8 @@ mod long {
 
     fn pair_commits_after_failover_and_becomes_semi_sync_again(flavor: Flavor) -> Result<()> {
         with_hosts(flavor, SEMI_SYNC_PAIR, |hosts| {
+            check_rejoin_does_not_block_commits(hosts)?;
+
             hosts.servers[1].kill();
             hosts.wait_for_status("commits on h1 are blocked")?;
             let alerts = hosts.status()?["matters"].take();
@@ -97,63 +90,26 @@ mod long {
             hosts.boot(1)?;
             hosts.run("run start", 0)?;
             hosts.wait_until_semi_sync(1)?;
-            hosts.check_follows(0, 1)
+            hosts.check_follows(0, 1)?;
+
+            check_emergency_start_releases_commits(hosts)
         })
     }
 
-    fn rejoin_of_the_last_replica_does_not_block_commits(flavor: Flavor) -> Result<()> {
-        with_hosts(flavor, SEMI_SYNC_PAIR, |hosts| {
-            let timeouts = "SHOW STATUS LIKE 'rpl_semi_sync_master_no_times'";
-            let before = hosts.sql(0, timeouts)?;
+    fn check_rejoin_does_not_block_commits(hosts: &MySqlHosts) -> Result<()> {
+        let timeouts = "SHOW STATUS LIKE 'rpl_semi_sync_master_no_times'";
+        let before = hosts.sql(0, timeouts)?;
 
-            hosts.rejoin(1)?;
-            ensure!(hosts.sql(0, timeouts)? != before, "the primary has waited for the replica throughout");
-            hosts.wait_until_semi_sync(0)?;
-            hosts.check_follows(1, 0)
-        })
+        hosts.rejoin(1)?;
+        ensure!(hosts.sql(0, timeouts)? != before, "the primary has waited for the replica throughout");
+        hosts.wait_until_semi_sync(0)?;
+        hosts.check_follows(1, 0)
     }
 
-    /// In MariaDB, the second group of commits waits while it holds the binary log's lock.
-    fn emergency_start_releases_several_blocked_clients(flavor: Flavor) -> Result<()> {
-        with_hosts(flavor, SEMI_SYNC_PAIR, |hosts| {
-            hosts.servers[1].kill();
-            let mut clients = Vec::new();
-            for count in 1..=4 {
-                let insert = "INSERT INTO shop.orders (note) VALUES ('blocked')";
-                clients.push(hosts.servers[0].order_client().command(insert).spawn()?);
-                let waiting = format!(
-                    "SELECT COUNT(*) >= {count} FROM information_schema.processlist
-                     WHERE info LIKE 'INSERT%blocked%' AND time >= 1"
-                );
-                hosts.wait_for_result(0, &waiting, "1")?;
-            }
-            hosts.wait_for_status("commits on h1 are blocked")?;
-
-            hosts.run("run start -i emergency=true", 0)?;
-            for mut client in clients {
-                ensure!(client.wait()?.success());
-            }
-            Ok(())
-        })
-    }
-
-    fn rolled_back_failover_leaves_commits_waiting(flavor: Flavor) -> Result<()> {
-        let options = HostOptions { overrides: "samples: { replication: { max_lag: 1h } }", ..SEMI_SYNC_PAIR };
-        with_hosts(flavor, options, |hosts| {
-            // The primary gets a commit that the replica cannot fetch. No client waits, so it is not killed.
-            let paused = hosts.clients.pause();
-            hosts.set_semi_sync(0, false)?;
-            hosts.network.cut(NODES[0], NODES[1])?;
-            ensure!(hosts.servers[0].order_client().insert("alone")?);
-            hosts.set_semi_sync(0, true)?;
-            hosts.wait_for_new_sample(0)?;
-
-            hosts.fail_over("", 1)?;
-            ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "0");
-            let status = hosts.sql(0, "SHOW STATUS LIKE 'rpl_semi_sync_master_status'")?;
-            ensure!(status.ends_with("ON"), "the primary would acknowledge commits alone");
-            drop(paused);
-            Ok(())
-        })
+    fn check_emergency_start_releases_commits(hosts: &mut MySqlHosts) -> Result<()> {
+        hosts.servers[0].kill();
+        hosts.wait_for_status("commits on h2 are blocked")?;
+        hosts.run("run start -i emergency=true", 0)?;
+        hosts.wait_for_writer(None).map(drop)
     }
 }

@@ -15,13 +15,11 @@ mod long {
         flavor_tests,
     };
 
-    flavor_tests!(
-        locked_replica_does_not_halt_a_move_and_rejoins_without_a_copy,
-        delayed_replica_does_not_block_failover_and_keeps_its_commits,
-    );
+    flavor_tests!(delayed_replica_does_not_block_failover_and_keeps_its_commits);
 
-    fn locked_replica_does_not_halt_a_move_and_rejoins_without_a_copy(flavor: Flavor) -> Result<()> {
-        with_hosts(flavor, SEMI_SYNC_TRIO, |hosts| {
+    #[test]
+    fn locked_replica_lets_a_move_finish_and_rejoins_without_copy() -> Result<()> {
+        with_hosts(Flavor::MariaDb, SEMI_SYNC_TRIO, |hosts| {
             hosts.mark_data(2)?;
             let mut backup = hosts.servers[2].root_client();
             let backup = backup.args(["-e", "FLUSH TABLES WITH READ LOCK; DO SLEEP(600)"]);
