@@ -132,8 +132,11 @@ fn wait_for_write(cluster: &PostgresTestCluster, config: &Config, entry: &str) -
     })
 }
 
-/// Switches over, and checks that only the primary's address has changed in the file, and that these entries work.
-fn check_switchover(entries: &str, names: &[&str]) {
+#[test]
+fn switchover_changes_only_the_host_of_every_entry() {
+    let entries = "* = host=10.0.0.11 port=5432
+reports = host=10.0.0.11 port=5432 dbname=orders pool_size=40";
+    let names = ["orders", "postgres", "reports"];
     with_cluster(1, |cluster| {
         let (pgbouncer, config) = install(cluster, entries, "")?;
         let file = home(cluster)?.join("pgbouncer.ini");
@@ -152,20 +155,8 @@ fn check_switchover(entries: &str, names: &[&str]) {
     });
 }
 
-#[test]
-fn switchover_changes_only_the_host_of_every_entry() {
-    let entries = "orders = host=10.0.0.11 port=5432 dbname=postgres pool_size=40
-reports = host=10.0.0.11 port=5432 dbname=orders";
-    check_switchover(entries, &["orders", "reports"]);
-}
-
 mod long {
     use super::*;
-
-    #[test]
-    fn switchover_moves_the_wildcard_entry() {
-        check_switchover("* = host=10.0.0.11 port=5432", &["orders", "postgres"]);
-    }
 
     #[test]
     fn login_detects_that_the_primary_rejects_pgbouncer() {
@@ -185,21 +176,19 @@ mod long {
     }
 
     #[test]
-    fn switchover_is_refused_without_an_entry() {
+    fn switchover_needs_an_entry_but_no_running_pgbouncer() {
+        const OTHER_ENTRY: &str = "other = host=127.0.0.1 port=1";
         with_cluster(1, |cluster| {
-            let _installed = install(cluster, "other = host=127.0.0.1 port=1", "")?;
+            let (pgbouncer, config) = install(cluster, OTHER_ENTRY, "")?;
             cluster.wait_until_ready(1)?;
             let output = cluster.run("switchover", &[])?;
             ensure!(output.code != Some(0) && output.text.contains("has no entry orders"), "{output:?}");
-            cluster.insert(0)
-        });
-    }
+            cluster.insert(0)?;
 
-    #[test]
-    fn switchover_finishes_while_pgbouncer_is_stopped() {
-        with_cluster(1, |cluster| {
-            let (pgbouncer, config) = install(cluster, MANUAL_ENTRY, "")?;
             drop(pgbouncer);
+            let file = home(cluster)?.join("pgbouncer.ini");
+            let entry = format!("orders = host={} port={}", cluster.server(0).address, cluster.server(0).port);
+            fs::write(&file, fs::read_to_string(&file)?.replace(OTHER_ENTRY, &entry))?;
             cluster.wait_until_ready(1)?;
             cluster.run("switchover", &[])?.expect(0, &[])?;
             cluster.wait_for_alert("serving/pgbouncer", true)?;
