@@ -23,6 +23,7 @@ mod unfit_standby;
 
 mod long {
     mod topology;
+    mod warnings;
 }
 
 const TIMEOUT: Duration = Duration::from_secs(90);

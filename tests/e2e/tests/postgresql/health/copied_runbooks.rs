@@ -31,22 +31,26 @@ fn apply_copies(cluster: &PostgresTestCluster) -> Result<()> {
     file.apply_overrides(&cluster.lab.cluster, overrides)
 }
 
-#[test]
-fn product_replaces_copied_runbooks_and_keeps_primary_and_facts() {
-    with_version_1_cluster(1, |cluster| {
-        apply_copies(cluster)?;
-        cluster.run("synchronous", &[])?.expect(0, &[])?;
-        cluster.wait_until_ready(1)?;
-        cluster.run("switchover", &[])?.expect(0, &[])?;
+mod long {
+    use super::*;
 
-        // The short file says `primary: a1`.
-        cluster.apply("observe")?;
-        cluster.wait_until_primary(1)?;
-        cluster.wait_until_ready(0)?;
-        cluster.run("switchover", &[])?.expect(0, &[])?;
-        // A promotion turns synchronous replication off. Only the recorded fact makes the runbook turn it on again.
-        let standbys = cluster.query(0, "current_setting('synchronous_standby_names')")?;
-        ensure!(standbys.contains("pg2"), "synchronous_standby_names is {standbys:?}");
-        cluster.insert(0)
-    });
+    #[test]
+    fn product_replaces_copied_runbooks_and_keeps_primary_and_facts() {
+        with_version_1_cluster(1, |cluster| {
+            apply_copies(cluster)?;
+            cluster.run("synchronous", &[])?.expect(0, &[])?;
+            cluster.wait_until_ready(1)?;
+            cluster.run("switchover", &[])?.expect(0, &[])?;
+
+            // The short file says `primary: a1`.
+            cluster.apply("observe")?;
+            cluster.wait_until_primary(1)?;
+            cluster.wait_until_ready(0)?;
+            cluster.run("switchover", &[])?.expect(0, &[])?;
+            // A promotion turns synchronous replication off. Only the recorded fact makes the runbook turn it on again.
+            let standbys = cluster.query(0, "current_setting('synchronous_standby_names')")?;
+            ensure!(standbys.contains("pg2"), "synchronous_standby_names is {standbys:?}");
+            cluster.insert(0)
+        });
+    }
 }

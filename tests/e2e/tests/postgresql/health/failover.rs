@@ -5,7 +5,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{postgresql::NAME, story::command};
 use baton_test_kit::poll::poll_until;
-use serde_json::Value;
 
 use super::{PostgresTestCluster, TIMEOUT, with_cluster, with_version_1_cluster};
 
@@ -24,29 +23,6 @@ fn replace_hung_primary(cluster: &PostgresTestCluster, old: usize, new: usize) -
     ensure!(cluster.count_rows(new)? == rows, "commits were lost");
     cluster.insert(new)?;
     cluster.rejoin(old, &[])
-}
-
-#[test]
-fn standby_is_no_split_brain_when_policy_forbids_stopping_it() {
-    with_cluster(1, |cluster| {
-        let change = "hosts: { pg2: { vars: { local_server: { service: not-in-policy } } } }";
-        cluster.lab.group_file.apply_overrides(&cluster.lab.cluster, change)?;
-        let health = poll_until(TIMEOUT, "policy error of the standby", || {
-            let group = command::group(&cluster.lab.cluster, NAME)?;
-            let mut components = group["components"].as_array().into_iter().flatten();
-            let refused = components.find(|view| view["what"].to_string().contains("not-in-policy"));
-            refused.map(|view| view["health"].clone()).with_context(|| group["components"].to_string())
-        })?;
-        ensure!(health == "unknown", "the standby is {health}");
-
-        // A real second primary is still killed.
-        cluster.sql(1, "SELECT pg_promote(wait => false)")?;
-        poll_until(TIMEOUT, "end of the second primary", || {
-            ensure!(cluster.server(1).postmaster().is_none());
-            Ok(())
-        })?;
-        cluster.insert(0)
-    });
 }
 
 mod long {
@@ -84,21 +60,25 @@ mod long {
     }
 
     #[test]
-    fn hung_primary_raises_outage_alert() {
+    fn standby_is_no_split_brain_when_policy_forbids_stopping_it() {
         with_cluster(1, |cluster| {
-            cluster.wait_until_ready(1)?;
-            cluster.server(0).freeze_postmaster()?;
-            let alert = poll_until(TIMEOUT, "alert about the hung server", || {
-                let status = cluster.lab.cluster.baton(&["status", NAME, "-o", "json"])?;
-                let alerts = serde_json::from_slice::<Value>(&status.stdout)?["matters"].take();
-                let alert =
-                    alerts.as_array().into_iter().flatten().find(|alert| alert["key"] == "orders/serving/answers");
-                alert.cloned().with_context(|| alerts.to_string())
-            });
-            cluster.server(0).thaw();
-            let alert = alert?;
-            ensure!(alert["grade"] == "critical", "{alert}");
-            cluster.wait_for_alert("serving/answers", false)
+            let change = "hosts: { pg2: { vars: { local_server: { service: not-in-policy } } } }";
+            cluster.lab.group_file.apply_overrides(&cluster.lab.cluster, change)?;
+            let health = poll_until(TIMEOUT, "policy error of the standby", || {
+                let group = command::group(&cluster.lab.cluster, NAME)?;
+                let mut components = group["components"].as_array().into_iter().flatten();
+                let refused = components.find(|view| view["what"].to_string().contains("not-in-policy"));
+                refused.map(|view| view["health"].clone()).with_context(|| group["components"].to_string())
+            })?;
+            ensure!(health == "unknown", "the standby is {health}");
+
+            // A real second primary is still killed.
+            cluster.sql(1, "SELECT pg_promote(wait => false)")?;
+            poll_until(TIMEOUT, "end of the second primary", || {
+                ensure!(cluster.server(1).postmaster().is_none());
+                Ok(())
+            })?;
+            cluster.insert(0)
         });
     }
 

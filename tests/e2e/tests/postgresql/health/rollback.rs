@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 use baton_test_kit::poll::poll_until;
 
-use super::{PostgresTestCluster, TIMEOUT, with_cluster, with_version_1_cluster};
+use super::{PostgresTestCluster, TIMEOUT, downtime, with_cluster, with_version_1_cluster};
 
 /// Applies the runbooks with an added `confirm` step as a breakpoint, so that a test can inject its fault after all
 /// checks have passed. Each breakpoint is a file, and the start of the step before which the run waits.
@@ -52,36 +52,40 @@ fn expect_rollback(
 }
 
 #[test]
-fn switchover_rolls_back_when_target_stops() {
+fn switchover_rolls_back_only_when_target_stops() {
     with_cluster(1, |cluster| {
+        downtime::check_switchover(cluster)?;
+        cluster.wait_until_ready(0)?;
+        cluster.run("switchover", &[])?.expect(0, &[])?;
+
         apply_with_breakpoints(cluster, &[("switchover.yaml", "  - include: switch_over")])?;
         expect_rollback(cluster, "switchover", "not running", || cluster.server(1).run_init_script("stop"))
     });
 }
 
-#[test]
-fn failover_that_could_lose_data_rolls_back_to_old_primary() {
-    with_version_1_cluster(1, |cluster| {
-        apply_with_breakpoints(cluster, &[("failover.yaml", "  - name: Stop the old primary")])?;
-        expect_rollback(cluster, "failover", "BTN-0835", || cluster.server(1).run_init_script("stop"))?;
-        cluster.server(1).boot()?;
-        cluster.wait_for_replay(0, 1)?;
-
-        // The failover restarts the crashed primary in standby mode, in order to fetch its WAL. The rollback must
-        // therefore promote that server back to primary.
-        cluster.run("synchronous", &[])?.expect(0, &[])?;
-        expect_rollback(cluster, "failover", "paused", || {
-            cluster.sql(1, "SELECT pg_wal_replay_pause()")?;
-            cluster.server(0).power_off()
-        })?;
-        let setting = cluster.query(0, "current_setting('synchronous_standby_names')")?;
-        ensure!(setting.contains("pg2"), "the rollback turned synchronous replication off");
-        Ok(())
-    });
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn failover_that_could_lose_data_rolls_back_to_old_primary() {
+        with_version_1_cluster(1, |cluster| {
+            apply_with_breakpoints(cluster, &[("failover.yaml", "  - name: Stop the old primary")])?;
+            expect_rollback(cluster, "failover", "BTN-0835", || cluster.server(1).run_init_script("stop"))?;
+            cluster.server(1).boot()?;
+            cluster.wait_for_replay(0, 1)?;
+
+            // The failover restarts the crashed primary in standby mode, in order to fetch its WAL. The rollback must
+            // therefore promote that server back to primary.
+            cluster.run("synchronous", &[])?.expect(0, &[])?;
+            expect_rollback(cluster, "failover", "paused", || {
+                cluster.sql(1, "SELECT pg_wal_replay_pause()")?;
+                cluster.server(0).power_off()
+            })?;
+            let setting = cluster.query(0, "current_setting('synchronous_standby_names')")?;
+            ensure!(setting.contains("pg2"), "the rollback turned synchronous replication off");
+            Ok(())
+        });
+    }
 
     /// Later versions terminate the query instead.
     #[test]

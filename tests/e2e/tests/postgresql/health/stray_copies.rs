@@ -1,31 +1,29 @@
 //! A copy of the synchronous standby confirms commits under its name, in a group that is not self-healing.
 
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 
-use super::with_version_1_cluster;
+use super::{PostgresTestCluster, with_version_1_cluster};
 use crate::stray_copy::StandbyCopy;
 
-#[test]
-fn shared_standby_name_invalidates_proof_of_synchronous_replication() {
-    with_version_1_cluster(1, |cluster| {
-        cluster.run("synchronous", &[])?.expect(0, &[])?;
-        let copy = StandbyCopy::take(cluster.server(1), &cluster.lab.world.registry)?;
-        copy.start()?;
-        cluster.wait_for_alert("shared-standby-name", true)?;
-        cluster.wait_for_alert("synchronous", true)?;
+fn check_shared_name_invalidates_proof(cluster: &PostgresTestCluster) -> Result<()> {
+    let copy = StandbyCopy::take(cluster.server(1), &cluster.lab.world.registry)?;
+    copy.start()?;
+    cluster.wait_for_alert("shared-standby-name", true)?;
+    cluster.wait_for_alert("synchronous", true)?;
 
-        copy.stop()?;
-        cluster.wait_for_alert("shared-standby-name", false)?;
-        cluster.run("synchronous", &[])?.expect(0, &[])?;
-        cluster.wait_for_alert("synchronous", false)?;
-        cluster.insert(0)
-    });
+    copy.remove()?;
+    cluster.wait_for_alert("shared-standby-name", false)?;
+    cluster.run("synchronous", &[])?.expect(0, &[])?;
+    cluster.wait_for_alert("synchronous", false)?;
+    cluster.insert(0)
 }
 
 #[test]
 fn standby_that_a_copy_stood_in_for_is_not_promoted() {
     with_version_1_cluster(1, |cluster| {
         cluster.run("synchronous", &[])?.expect(0, &[])?;
+        check_shared_name_invalidates_proof(cluster)?;
+
         let copy = StandbyCopy::take(cluster.server(1), &cluster.lab.world.registry)?;
         cluster.server(1).run_init_script("stop")?;
         copy.start()?;

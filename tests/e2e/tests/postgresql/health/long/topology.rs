@@ -1,5 +1,4 @@
-//! Tests PostgreSQL topologies with delayed standbys, cascading standbys, logical replication slots, and standbys at
-//! different WAL positions.
+//! Tests PostgreSQL topologies with delayed standbys, cascading standbys, and standbys at different WAL positions.
 
 use anyhow::{Result, ensure};
 use baton_lab::postgresql::NAME;
@@ -26,20 +25,6 @@ fn delayed_standby_keeps_its_delay_across_a_switchover() {
 
         cluster.set(2, "recovery_min_apply_delay", "0")?;
         cluster.wait_for_replay(1, 2)
-    });
-}
-
-#[test]
-fn switchover_plan_lists_logical_replication_slots() {
-    with_cluster(1, |cluster| {
-        cluster.sql(0, "ALTER SYSTEM SET wal_level = logical")?;
-        cluster.server(0).run_init_script("stop")?;
-        cluster.server(0).run_init_script("start")?;
-        cluster.sql(0, "SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')")?;
-        let text = cluster.baton(&["plan", NAME, "switchover"])?.text;
-        ensure!(text.contains("debezium"), "the plan does not name the slot: {text}");
-        cluster
-            .wait_for_member(0, "warning about the slot", |status| status["warnings"].to_string().contains("debezium"))
     });
 }
 
