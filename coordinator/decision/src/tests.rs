@@ -34,6 +34,7 @@ mod generated;
 mod leader;
 mod open_runs;
 mod proving_standbys;
+mod product_forecasts;
 mod repair_conditions;
 mod slots;
 mod subscriptions;

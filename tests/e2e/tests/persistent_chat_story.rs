@@ -26,8 +26,6 @@ use serde_json::Value;
 
 #[path = "persistent_chat_story/contract.rs"]
 mod contract;
-#[path = "persistent_chat_story/forecast.rs"]
-mod forecast;
 #[path = "persistent_chat_story/protection.rs"]
 mod protection;
 #[path = "persistent_chat_story/standby_health.rs"]

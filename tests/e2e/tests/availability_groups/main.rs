@@ -2,7 +2,6 @@
 
 mod contract;
 mod faults;
-mod forecast;
 mod genesys;
 mod operator;
 mod plain;

@@ -3,7 +3,6 @@
 
 mod contract;
 mod driver;
-mod forecast;
 mod split_brain_check;
 
 mod long {

@@ -2,7 +2,6 @@
 //! refused runs, rollback and rejoin.
 
 mod contract;
-mod forecast;
 mod lab;
 mod moves;
 

@@ -14,6 +14,10 @@ use baton_lab::{
         },
     },
 };
+use baton_system_tests::{
+    product_forecast::{Loss, RecordedForecast, Recovery, Standby},
+    verdict::wait_until_healthy,
+};
 use baton_test_kit::poll::poll_until;
 
 use crate::driver::{self, DataMoverGroupOptions};
@@ -71,6 +75,19 @@ async fn automatic_failover_starts_only_when_all_data_mover_agents_are_down() {
         .expect("an automatic failover");
     check_failed_over(&lab, &mut reporter, &client, 2).await.expect("dm2 serves");
     assert!(reporter.finish(), "{}", reporter.record.table());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_host_triggers_the_forecast_automatic_failover() {
+    let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
+    let (mut lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
+    wait_until_healthy(&lab.cluster, NAME);
+    let case = (Standby::Healthy, Loss::Host, Recovery::Automatic);
+    let forecast = RecordedForecast::wait_for(&lab.cluster, NAME, case).expect("the expected forecast");
+
+    lab.crash(DataMoverSite::Primary).expect("a power cut");
+    forecast.check_event(&lab.cluster).expect("the forecast holds");
+    client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
 }
 
 mod release {

@@ -112,29 +112,30 @@ const CASES: &[(SlonySubscriberFault, &str, &str)] = &[
     (SlonySubscriberFault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
 ];
 
-// A failover uses up its installation, so these are only the faults that change its course.
+// A failover uses up its installation, so each row combines faults that could change its course. The texts are what
+// status must show with all of them.
 table_tests! {
     mod forced_failover => check_forced_failover;
-    standby_slon_stopped: (SlonySubscriberFault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),
-    slon_frozen: (SlonySubscriberFault::SlonFrozen, "lagging", ""),
-    table_locked: (SlonySubscriberFault::TableLocked, "lagging", ""),
-    new_sequence: (
-        SlonySubscriberFault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"),
-        "not_ready",
-        "sequence fdb.public.s",
-    ),
-    missing_table: (
-        SlonySubscriberFault::Sql(
-            &[STANDBY],
-            "alter table session rename to gone",
-            "alter table gone rename to session",
-        ),
+    blocked_replication: (&[SlonySubscriberFault::TableLocked, SlonySubscriberFault::SlonFrozen], "lagging", ""),
+    changed_schema: (
+        &[
+            SlonySubscriberFault::SlonStopped(STANDBY),
+            SlonySubscriberFault::Sql(&[PRIMARY, STANDBY], "create sequence s", ""),
+            SlonySubscriberFault::Sql(&[STANDBY], "alter table session rename to gone", ""),
+        ],
         "not_ready",
         "fdb is missing public.session",
     ),
-    server_stopped: (SlonySubscriberFault::ServerStopped, "unknown", ""),
+    inactive_and_stopped: (
+        &[
+            SlonySubscriberFault::Sql(&[STANDBY], "update _slony.sl_subscribe set sub_active = false", ""),
+            SlonySubscriberFault::ServerStopped,
+        ],
+        "unknown",
+        "",
+    ),
     schema_dropped:
-        (SlonySubscriberFault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
+        (&[SlonySubscriberFault::NeedsRejoin("drop schema _slony cascade")], "not_ready", "fdb has no Slony schema"),
 }
 
 fn processes(
@@ -273,21 +274,24 @@ async fn unhealthy_standby_is_reported_and_not_promoted() {
 
 /// Checks that the failover succeeds once data loss is accepted, or after the operator applies the fix suggested in the
 /// refusal.
-async fn check_forced_failover((fault, assessment, text): (SlonySubscriberFault, &str, &str)) {
+async fn check_forced_failover((faults, assessment, text): (&[SlonySubscriberFault], &str, &str)) {
     let mut lab = build_lab().await;
     lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
-    let _session = fault.inject(&lab).await;
+    let mut sessions = Vec::new();
+    for fault in faults {
+        sessions.push(fault.inject(&lab).await);
+    }
     lab.wait_for_standby(PROVIDER, "b", assessment, text);
     lab.crash(PRIMARY);
 
     let mut failover = vec!["failover", PROVIDER, "--accept-data-loss=desktone-provider", "--override=lease=it is off"];
-    match fault {
-        SlonySubscriberFault::ServerStopped => {
+    match faults {
+        [.., SlonySubscriberFault::ServerStopped] => {
             let refusal = lab.assert_refused(&failover);
             assert!(refusal.contains("Start PostgreSQL on sp-b"), "{refusal}");
             lab.installation.world.server(&lab.appliance(STANDBY)).start().await.expect("started");
         }
-        SlonySubscriberFault::NeedsRejoin(_) => {
+        [SlonySubscriberFault::NeedsRejoin(_)] => {
             let refusal = lab.assert_refused(&failover);
             assert!(refusal.contains("--override standby"), "{refusal}");
             failover.extend(["--override", "standby=test"]);
@@ -297,4 +301,5 @@ async fn check_forced_failover((fault, assessment, text): (SlonySubscriberFault,
     lab.run(&failover);
     lab.assert_serves(STANDBY).await;
     lab.sql(STANDBY, "insert into canary values ('after the failover')").await;
+    drop(sessions);
 }
