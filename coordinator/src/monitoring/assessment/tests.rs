@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+mod reported;
+
 /// One round of replication status queries: the time in seconds, the primary's result and the standby's result. Each
 /// result lists only the fields that differ from a healthy one, or is null if the host does not respond.
 type ReplicationSamplingRound = (u64, Value, Value);
