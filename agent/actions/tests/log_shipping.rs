@@ -10,6 +10,8 @@ mod applying;
 mod backups;
 #[path = "log_shipping/copying.rs"]
 mod copying;
+#[path = "log_shipping/health.rs"]
+mod health;
 #[path = "log_shipping/restores.rs"]
 mod restores;
 #[path = "log_shipping/shipping.rs"]

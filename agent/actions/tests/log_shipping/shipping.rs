@@ -33,7 +33,7 @@ fn remove(fixture: &LogShippingFixture) -> Box<dyn HostAction> {
     fixture.action("mssql.log_shipping.remove", SECONDARY, json!({}))
 }
 
-async fn set_up() -> LogShippingFixture {
+pub async fn set_up() -> LogShippingFixture {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     fixture.assert_changes(&*primary(&fixture)).await;
     fixture.assert_changes(&*secondary(&fixture)).await;

@@ -76,9 +76,7 @@ mod long {
     }
 
     /// A switchover names its backup after the current second, and relies on that name being free.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn backup_job_waits_for_recovery_and_an_unused_name() -> Result<()> {
-        let lab = Lab::start(false).await?;
+    fn backup_job_waits_for_recovery_and_an_unused_name(lab: &Lab) -> Result<()> {
         lab.chat.control().change(|world| {
             let until = world.clock + 1500;
             world.database_mut(&Atlanta.instance(), "mgc").expect("mgc").state = DatabaseState::Recovering { until };
@@ -194,7 +192,8 @@ mod long {
 
         succeed(&lab, &["run", GROUP, "start"])?;
         assert!(lab.chat.endpoint(Atlanta).is_writable().await?);
-        Ok(())
+
+        backup_job_waits_for_recovery_and_an_unused_name(&lab)
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

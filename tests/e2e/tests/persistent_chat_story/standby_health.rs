@@ -16,7 +16,6 @@ use baton_lab::{
         persistent_chat::{alerts, first_failure, follow, start_run, wait_for_alert},
     },
 };
-use baton_system_tests::table_tests;
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
@@ -31,7 +30,6 @@ pub use baton_lab::{persistent_chat::ACCEPT_DATA_LOSS as ACCEPT, story::command:
 /// A fault of the log shipping secondary.
 #[derive(Debug, Clone, Copy)]
 pub enum LogShippingSecondaryFault {
-    BackupJobDisabled,
     CopyJobDisabled,
     RestoreJobDisabled,
     AgentStopped,
@@ -49,13 +47,8 @@ pub enum LogShippingSecondaryFault {
 /// reason shown. The last field is set if Baton must refuse the failover, and holds the fix that the error must
 /// suggest.
 const CASES: &[(LogShippingSecondaryFault, &str, &str, Option<&str>)] = &[
-    (LogShippingSecondaryFault::BackupJobDisabled, "not_ready", "LSBackup_mgc is disabled", None),
-    (LogShippingSecondaryFault::CopyJobDisabled, "not_ready", "LSCopy_ATL-SQL-1_mgc is disabled", None),
-    (LogShippingSecondaryFault::RestoreJobDisabled, "not_ready", "LSRestore_ATL-SQL-1_mgc is disabled", None),
-    (LogShippingSecondaryFault::AgentStopped, "not_ready", "SQL Server Agent", None),
     (LogShippingSecondaryFault::Lagging, "lagging", "", None),
     (LogShippingSecondaryFault::Gap, "not_ready", "4305", None),
-    (LogShippingSecondaryFault::Unconfigured, "not_ready", "not configured", None),
     (LogShippingSecondaryFault::Recovered, "not_ready", "recovered manually", Some("from a full backup")),
     (LogShippingSecondaryFault::Suspect, "not_ready", "SUSPECT", Some("from a full backup")),
     (LogShippingSecondaryFault::Missing, "not_ready", "does not exist", Some("from a full backup")),
@@ -63,18 +56,10 @@ const CASES: &[(LogShippingSecondaryFault, &str, &str, Option<&str>)] = &[
     (LogShippingSecondaryFault::Frozen, "unknown", "", Some("restart it if it hangs")),
 ];
 
-// A failover uses up its installation, so these are only the faults that change its course.
-table_tests! {
-    mod forced_failover => check_forced_failover;
-    unconfigured: (LogShippingSecondaryFault::Unconfigured, "not_ready", "not configured", None),
-    suspect: (LogShippingSecondaryFault::Suspect, "not_ready", "SUSPECT", Some("from a full backup")),
-}
-
 impl LogShippingSecondaryFault {
     pub async fn inject(self, chat: &PersistentChatLab) -> Result<()> {
         let disable = |job| format!("EXEC msdb.dbo.sp_update_job @job_name = N'{job}_ATL-SQL-1_mgc', @enabled = 0");
         match self {
-            Self::BackupJobDisabled => modify_server(chat, ATLANTA, |server| server.msdb.jobs[0].enabled = false),
             Self::CopyJobDisabled => chat.run_in_master(DALLAS, &disable("LSCopy")).await,
             Self::RestoreJobDisabled => chat.run_in_master(DALLAS, &disable("LSRestore")).await,
             Self::AgentStopped => modify_server(chat, DALLAS, |server| server.agent_running = false),
@@ -155,58 +140,24 @@ pub fn crash_atlanta(chat: &mut PersistentChatLab) -> Result<()> {
     chat.crash(&[ATLANTA.database(), one, two]).map(drop)
 }
 
-/// Checks a forced failover to a faulty secondary. It must succeed once data loss is accepted. If the case has a
-/// `remedy`, it must instead be refused with that suggested fix.
-async fn check_forced_failover(
-    (defect, assessment, reason, remedy): (LogShippingSecondaryFault, &str, &str, Option<&str>),
-) {
-    let directory = tempfile::tempdir().expect("a folder");
-    let mut chat = build(directory.path(), false).await;
-    let reporter = ScenarioReporter::new(GROUP);
-    let shipped = write_rows(&chat, ATLANTA, 0, 3).await.expect("rows");
-    chat.ship(ATLANTA, DALLAS).expect("shipped");
-    wait_for_assessment(&chat, "ready", "");
-    defect.inject(&chat).await.expect("the defect");
-    wait_for_assessment(&chat, assessment, reason);
-    crash_atlanta(&mut chat).expect("the power cut");
-
-    if let Some(remedy) = remedy {
-        return assert_refused(&chat, &FAILOVER, &[ACCEPT], &[remedy]);
-    }
-    assert_succeeds(
-        &chat,
-        &reporter,
-        &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat()).expect("a run"),
-    );
-    assert!(shipped.is_subset(&chat.rows(DALLAS).expect("the rows")));
-    write_rows(&chat, DALLAS, 1000, 1).await.expect("Dallas accepts writes");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn plan_predicts_failure_for_gap_in_log_chain() -> Result<()> {
-    let directory = tempfile::tempdir()?;
-    let chat = build(directory.path(), false).await;
-    chat.ship(ATLANTA, DALLAS)?;
-    LogShippingSecondaryFault::Gap.inject(&chat).await?;
-    let plan = chat.cluster.json(&["plan", GROUP, "failover"])?;
-    let mut observations = plan["observations"].as_array().into_iter().flatten();
-    assert!(observations.any(|observed| observed["fault"]["code"] == "BTN-0668"), "{}", plan["observations"]);
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn secondary_is_not_ready_when_primary_ships_no_logs() -> Result<()> {
-    let directory = tempfile::tempdir()?;
-    let chat = build(directory.path(), false).await;
-    chat.ship(ATLANTA, DALLAS)?;
-    wait_for_assessment(&chat, "ready", "");
-    modify_server(&chat, ATLANTA, |server| server.msdb.shipped_from.clear())?;
-    wait_for_assessment(&chat, "not_ready", "log shipping is not configured on the primary");
-    Ok(())
-}
-
 mod long {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn failover_to_unconfigured_secondary_keeps_the_shipped_rows() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let mut chat = build(directory.path(), false).await;
+        let reporter = ScenarioReporter::new(GROUP);
+        let shipped = write_rows(&chat, ATLANTA, 0, 3).await?;
+        chat.ship(ATLANTA, DALLAS)?;
+        LogShippingSecondaryFault::Unconfigured.inject(&chat).await?;
+        wait_for_assessment(&chat, "not_ready", "not configured");
+
+        crash_atlanta(&mut chat)?;
+        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
+        assert!(shipped.is_subset(&chat.rows(DALLAS)?));
+        write_rows(&chat, DALLAS, 1000, 1).await.map(drop)
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn risky_failover_and_failback_steps_require_explicit_operator_input() -> Result<()> {
@@ -261,15 +212,21 @@ mod long {
             defect.inject(&chat).await?;
             wait_for_assessment(&chat, assessment, reason);
             wait_for_alert(&chat, "standby/dallas")?;
-            assert_refused(&chat, &FAILOVER, &[], &[remedy.unwrap_or("BTN-0170")]);
+            match remedy {
+                Some(remedy) => assert_refused(&chat, &FAILOVER, &[ACCEPT], &[remedy]),
+                None => assert_refused(&chat, &FAILOVER, &[], &["BTN-0170"]),
+            }
+            if matches!(defect, LogShippingSecondaryFault::Gap) {
+                let observations = chat.cluster.json(&["plan", GROUP, "failover"])?["observations"].take();
+                let mut predicted = observations.as_array().into_iter().flatten();
+                assert!(predicted.any(|observed| observed["fault"]["code"] == "BTN-0668"), "{observations}");
+            }
             assert!(chat.endpoint(ATLANTA).is_writable().await?, "{defect:?}");
 
             chat.control().heal()?;
-            modify_server(&chat, ATLANTA, |server| server.msdb.jobs[0].enabled = true)?;
             modify_server(&chat, DALLAS, |server| {
                 server.databases.clone_from(&healthy.databases);
                 server.msdb.clone_from(&healthy.msdb);
-                server.agent_running = true;
             })?;
             if !chat.fleet.is_running(&DALLAS.database(), SERVICE) {
                 chat.fleet.service(&DALLAS.database(), SERVICE, "start").await?;
