@@ -18,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 mod appliances;
 #[path = "slony/blocked.rs"]
 mod blocked;
+#[path = "slony/schema_faults.rs"]
+mod schema_faults;
 
 use appliances::{DATABASES, SlonyFixture, SlonyTestServer, signal};
 

@@ -62,20 +62,6 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn switchover_moves_capabilities_and_runs_av_setup() {
-        let lab = Lab::start().await;
-        lab.horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
-        lab.horizon.run(&["switchover", PROVIDER]);
-
-        for (name, primaries) in APPLIANCES.into_iter().zip([0, 1]) {
-            let capable = format!("appliance where name = '{name}' and capabilities & 192 = 192");
-            assert_eq!(lab.horizon.count("sp-b", &capable).await, primaries, "{name}");
-            let effects = lab.horizon.installation.world.effects(&lab.horizon.appliance(name)).expect("its journal");
-            assert!(effects.iter().any(|effect| effect.subject == "av-setup" && effect.verb == "run"), "{name}");
-        }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn failed_av_setup_halts_switchover_after_the_services_have_started() {
         let lab = Lab::start().await;
         lab.horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
@@ -84,47 +70,6 @@ mod long {
         let (_, output) = lab.horizon.attempt(&["switchover", PROVIDER]);
         assert_eq!(lab.horizon.newest_run(PROVIDER)["phase"], "halted", "{output}");
         lab.horizon.assert_serves("sp-b").await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn standby_with_another_column_type_is_not_ready() {
-        let lab = Lab::start().await;
-        lab.horizon.sql("sp-b", "alter table session add code varchar(8)").await;
-        lab.horizon.sql("sp-a", "alter table session add code varchar(64)").await;
-        lab.horizon.wait_for_standby(PROVIDER, "b", "not_ready", "a column change");
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn missing_column_default_refuses_switchover_until_it_is_added() {
-        let lab = Lab::start().await;
-        lab.apply_overrides("samples: { replication: { every: 1s } }").expect("a faster sample");
-        let horizon = &lab.horizon;
-        // The same default is printed differently with these settings.
-        let settings = "alter database fdb set timezone = 'Asia/Tokyo'; alter database fdb set datestyle = 'ISO, DMY'";
-        horizon.sql("sp-b", settings).await;
-        let change = "alter table ledger_session alter payload set default timestamptz '2030-01-02 00:00+00'";
-
-        horizon.sql("sp-a", change).await;
-        horizon.wait_for_standby(PROVIDER, "b", "not_ready", "table fdb.public.ledger_session");
-        horizon.wait_for_alert(PROVIDER, "databases/b");
-        assert!(horizon.assert_refused(&["switchover", PROVIDER]).contains("fdb.public.ledger_session"));
-
-        horizon.sql("sp-b", change).await;
-        horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
-        horizon.run(&["switchover", PROVIDER]);
-        horizon.sql("sp-b", "insert into ledger_session (writer, number) values ('a client', 1)").await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn hung_service_degrades_the_group() {
-        let lab = Lab::start().await;
-        lab.apply_overrides("components: { services: { every: 1s, timeout: 2s } }").expect("a faster probe");
-        baton_system_tests::verdict::wait_until_healthy(lab.cluster(), PROVIDER);
-
-        let pid = std::fs::read_to_string(lab.horizon.appliance("sp-a").path("/run/dtService.pid")).expect("its pid");
-        let pid = rustix::process::Pid::from_raw(pid.trim().parse().expect("a number")).expect("a pid");
-        rustix::process::kill_process(pid, rustix::process::Signal::STOP).expect("stopped");
-        baton_system_tests::verdict::wait_for_service(lab.cluster(), PROVIDER, "degraded", "services");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,15 +1,16 @@
 //! Regression tests for switchovers, failovers and rejoins that lost data, left the service down or raised false
 //! alerts.
 
-use std::{fs, process::Command};
+use std::{fs, path::PathBuf, process::Command};
 
 use anyhow::ensure;
 use baton_lab::{
-    horizon::{ApplianceDatabase, appliance::ApplianceService},
+    horizon::{ApplianceDatabase, HorizonOrganization, appliance::ApplianceService},
     story::command::PRIMARY_IS_OFF,
 };
-use baton_system_tests::verdict::wait_for_service;
+use baton_system_tests::verdict::{wait_for_service, wait_until_healthy};
 use baton_test_kit::poll::poll_until;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::lab::{HorizonTestEnvironment, PROVIDER, TENANT, WAIT_TIMEOUT};
@@ -30,19 +31,19 @@ async fn create_table_outside_the_set(lab: &HorizonTestEnvironment) {
     lab.sql("sp-a", "insert into upgrade select n, 'it''s row ' || n from generate_series(1, 50) n").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promote_finishes_although_database_of_living_appliance_is_down() {
-    let lab = HorizonTestEnvironment::build(false).await;
-    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
-    lab.installation.world.server(&lab.appliance("sp-a")).stop().await.expect("stopped");
-    lab.run(&["failover", PROVIDER, ACCEPT_PROVIDER]);
-    lab.run(&["run", PROVIDER, "promote"]);
-    lab.assert_serves("sp-b").await;
-    lab.sql("sp-b", "insert into canary values ('after the promotion')").await;
-}
-
 mod long {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn promote_finishes_although_database_of_living_appliance_is_down() {
+        let lab = HorizonTestEnvironment::build(false).await;
+        lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+        lab.installation.world.server(&lab.appliance("sp-a")).stop().await.expect("stopped");
+        lab.run(&["failover", PROVIDER, ACCEPT_PROVIDER]);
+        lab.run(&["run", PROVIDER, "promote"]);
+        lab.assert_serves("sp-b").await;
+        lab.sql("sp-b", "insert into canary values ('after the promotion')").await;
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rows_not_replicated_by_slony_are_recoverable_after_failover_and_rejoin() {
@@ -82,8 +83,51 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn status_prints_repair_for_origin_table_that_rejects_writes() {
+    async fn status_raises_alerts_only_for_faults_of_the_origin() {
         let lab = HorizonTestEnvironment::build(false).await;
+        switchover_prechecks_pass_under_write_load(&lab).await;
+        status_prints_repair_for_origin_table_that_rejects_writes(&lab).await;
+        hung_or_stopped_service_degrades_the_group(&lab).await;
+    }
+
+    async fn switchover_prechecks_pass_under_write_load(lab: &HorizonTestEnvironment) {
+        let writers = lab.installation.start_writers();
+        // Request a plan to run the prechecks. It performs the same dry run as Baton's periodic check of whether a runbook
+        // could run.
+        let plan = poll_until(WAIT_TIMEOUT, "plan with changes in transit", || {
+            let plan = lab.installation.cluster.json(&["plan", PROVIDER, "switchover"])?.to_string();
+            ensure!(
+                plan.contains("changes are in transit") || plan.contains("sp-b is missing"),
+                "no change is pending"
+            );
+            Ok(plan)
+        });
+        assert!(!plan.expect("a plan").contains("sp-b is missing"), "changes in transit fail the precheck");
+        lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+        lab.wait_for_no_alerts(PROVIDER);
+        for (_, writer) in writers {
+            writer.stop().await.expect("stopped");
+        }
+    }
+
+    async fn hung_or_stopped_service_degrades_the_group(lab: &HorizonTestEnvironment) {
+        let (cluster, primary) = (&lab.installation.cluster, lab.appliance("sp-a"));
+        let file = lab.installation.group_file(HorizonOrganization::Provider);
+        file.apply_overrides(cluster, "components: { services: { every: 1s, timeout: 2s } }").expect("a faster probe");
+        wait_until_healthy(cluster, PROVIDER);
+
+        let pid = fs::read_to_string(primary.path("/run/dtService.pid")).expect("its pid");
+        let pid = Pid::from_raw(pid.trim().parse().expect("a number")).expect("a pid");
+        kill_process(pid, Signal::STOP).expect("frozen");
+        wait_for_service(cluster, PROVIDER, "degraded", "services");
+        kill_process(pid, Signal::CONT).expect("thawed");
+        wait_until_healthy(cluster, PROVIDER);
+
+        lab.installation.world.service(&primary, ApplianceService::DtService, "stop").await.expect("stopped");
+        wait_for_service(cluster, PROVIDER, "degraded", "dtService");
+    }
+
+    async fn status_prints_repair_for_origin_table_that_rejects_writes(lab: &HorizonTestEnvironment) {
         let cluster = &lab.installation.cluster;
         lab.sql("sp-a", "alter table canary disable trigger user; alter table canary enable trigger user").await;
         wait_for_service(cluster, PROVIDER, "degraded", "public.canary");
@@ -224,33 +268,47 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn switchover_prechecks_pass_on_healthy_pair_under_write_load() {
+    async fn switchover_moves_only_the_addresses_and_capabilities() {
         let lab = HorizonTestEnvironment::build(false).await;
-        let writers = lab.installation.start_writers();
-        // Request a plan to run the prechecks. It performs the same dry run as Baton's periodic check of whether a runbook
-        // could run.
-        let plan = poll_until(WAIT_TIMEOUT, "plan with changes in transit", || {
-            let plan = lab.installation.cluster.json(&["plan", PROVIDER, "switchover"])?.to_string();
-            ensure!(
-                plan.contains("changes are in transit") || plan.contains("sp-b is missing"),
-                "no change is pending"
-            );
-            Ok(plan)
-        });
-        assert!(!plan.expect("a plan").contains("sp-b is missing"), "changes in transit fail the precheck");
-        lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
-        lab.wait_for_no_alerts(PROVIDER);
-        for (_, writer) in writers {
-            writer.stop().await.expect("stopped");
+        missing_column_default_refuses_switchover_until_added(&lab).await;
+        let expected = customize_properties(&lab);
+        lab.run(&["switchover", PROVIDER]);
+
+        lab.sql("sp-b", "insert into ledger_session (writer, number) values ('a client', 1)").await;
+        for (path, text) in expected {
+            assert_eq!(fs::read_to_string(path).expect("a file"), text);
         }
-        let primary = lab.appliance("sp-a");
-        lab.installation.world.service(&primary, ApplianceService::DtService, "stop").await.expect("stopped");
-        wait_for_service(&lab.installation.cluster, PROVIDER, "degraded", "dtService");
+        for (name, primaries) in [("sp-a", 0), ("sp-b", 1)] {
+            let capable = format!("appliance where name = '{name}' and capabilities & 192 = 192");
+            assert_eq!(lab.count("sp-b", &capable).await, primaries, "{name}");
+            let effects = lab.installation.world.effects(&lab.appliance(name)).expect("its journal");
+            assert!(effects.iter().any(|effect| effect.subject == "av-setup" && effect.verb == "run"), "{name}");
+        }
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn switchover_changes_only_the_addresses_in_properties_files() {
-        let lab = HorizonTestEnvironment::build(false).await;
+    async fn missing_column_default_refuses_switchover_until_added(lab: &HorizonTestEnvironment) {
+        let file = lab.installation.group_file(HorizonOrganization::Provider);
+        file.apply_overrides(&lab.installation.cluster, "samples: { replication: { every: 1s } }")
+            .expect("a faster sample");
+        // The same default is printed differently with these settings.
+        lab.sql(
+            "sp-b",
+            "alter database fdb set timezone = 'Asia/Tokyo'; alter database fdb set datestyle = 'ISO, DMY'",
+        )
+        .await;
+        let change = "alter table ledger_session alter payload set default timestamptz '2030-01-02 00:00+00'";
+
+        lab.sql("sp-a", change).await;
+        lab.wait_for_standby(PROVIDER, "b", "not_ready", "table fdb.public.ledger_session");
+        lab.wait_for_alert(PROVIDER, "databases/b");
+        assert!(lab.assert_refused(&["switchover", PROVIDER]).contains("fdb.public.ledger_session"));
+
+        lab.sql("sp-b", change).await;
+        lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    }
+
+    /// Returns each changed file with the text that it must have after a switchover.
+    fn customize_properties(lab: &HorizonTestEnvironment) -> Vec<(PathBuf, String)> {
         let [a, b] = ["sp-a", "sp-b"].map(|name| lab.appliance(name).server().ip().to_string());
         let (a_first, b_first) = (format!("db.hosts={a},{b}"), format!("db.hosts={b},127.0.0.9,{a}"));
         let mut expected = Vec::new();
@@ -265,10 +323,6 @@ mod long {
             fs::write(&fdb, hosts.replace(&a_first, &format!("{a_first},127.0.0.9"))).expect("written");
             expected.push((fdb, hosts.replace(&a_first, &b_first)));
         }
-        lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
-        lab.run(&["switchover", PROVIDER]);
-        for (path, text) in expected {
-            assert_eq!(fs::read_to_string(path).expect("a file"), text);
-        }
+        expected
     }
 }

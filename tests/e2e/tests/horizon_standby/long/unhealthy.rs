@@ -32,8 +32,6 @@ enum SlonySubscriberFault {
     NeedsRejoin(&'static str),
 }
 
-const NEW_TABLE: &str = "create table upgrade (id int primary key)";
-
 /// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
 /// expected status.
 const CASES: &[(SlonySubscriberFault, &str, &str)] = &[
@@ -46,32 +44,6 @@ const CASES: &[(SlonySubscriberFault, &str, &str)] = &[
     (SlonySubscriberFault::SlonFrozen, "lagging", ""),
     (SlonySubscriberFault::TableLocked, "lagging", ""),
     (SlonySubscriberFault::ConflictingRow, "lagging", ""),
-    (SlonySubscriberFault::Sql(&[PRIMARY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
-    (SlonySubscriberFault::Sql(&[STANDBY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
-    (
-        SlonySubscriberFault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"),
-        "not_ready",
-        "sequence fdb.public.s",
-    ),
-    (
-        SlonySubscriberFault::Sql(&[PRIMARY], "create table keyless as select 1", "drop table keyless"),
-        "not_ready",
-        "public.keyless",
-    ),
-    (
-        SlonySubscriberFault::Sql(
-            &[PRIMARY],
-            "alter table session disable trigger _slony_logtrigger",
-            "alter table session enable trigger _slony_logtrigger",
-        ),
-        "not_ready",
-        "table fdb.public.session",
-    ),
-    (
-        SlonySubscriberFault::Sql(&[PRIMARY], "alter table session add note text", "alter table session drop note"),
-        "not_ready",
-        "a schema change in fdb",
-    ),
     (
         SlonySubscriberFault::Sql(
             &[STANDBY, PRIMARY],
@@ -80,33 +52,6 @@ const CASES: &[(SlonySubscriberFault, &str, &str)] = &[
         ),
         "not_ready",
         "table fdb.public.session (its key has changed",
-    ),
-    (
-        SlonySubscriberFault::Sql(
-            &[STANDBY],
-            "alter table session rename to gone",
-            "alter table gone rename to session",
-        ),
-        "not_ready",
-        "fdb is missing public.session",
-    ),
-    (
-        SlonySubscriberFault::Sql(
-            &[STANDBY],
-            "alter table session disable trigger _slony_denyaccess",
-            "alter table session enable trigger _slony_denyaccess",
-        ),
-        "not_ready",
-        "may have diverged",
-    ),
-    (
-        SlonySubscriberFault::Sql(
-            &[STANDBY],
-            "update _slony.sl_subscribe set sub_active = false",
-            "update _slony.sl_subscribe set sub_active = true",
-        ),
-        "not_ready",
-        "subscription of fdb is not active",
     ),
     (SlonySubscriberFault::ServerStopped, "unknown", ""),
     (SlonySubscriberFault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
