@@ -20,6 +20,7 @@ use crate::test_binder::action;
 mod clusterless;
 mod forced;
 mod planned;
+mod stalled;
 
 const FORCE: &str = "FORCE_FAILOVER_ALLOW_DATA_LOSS";
 

@@ -28,31 +28,8 @@ use crate::{
 pub const GROUP: &str = "orders";
 pub const INSTANCES: [&str; 2] = ["SQL1", "SQL2"];
 const HOSTS: [&str; 2] = ["sql1", "sql2"];
+const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=orders";
 const PASSWORD: &str = "Secret-1";
-
-/// The old primary returns writable, and rejoin must demote it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn group_without_cluster_is_protected_again_after_lost_database() {
-    check_failover_and_move(AvailabilityGroupClusterType::None, Loss::Server).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn returned_primary_without_cluster_is_taken_offline_with_its_data() -> Result<()> {
-    let mut lab = PlainLab::start(AvailabilityGroupClusterType::None).await?;
-    lab.check_replicates_from(0).await?;
-    lab.operator().wait_for_assessment("b", "ready", "");
-    lab.lose(0, Loss::Host).await?;
-    let accept = format!("--accept-data-loss={GROUP}");
-    lab.operator().run_to(&["failover", GROUP, &accept, "--override", "lease=it is off"], "succeeded");
-
-    lab.restart(0, Loss::Host).await?;
-    wait_until_first_replica_is_fenced(&lab)?;
-    assert!(!lab.database(0).is_writable().await.unwrap_or(false) && lab.database(1).is_writable().await?);
-    assert_eq!(writer::hardened(lab.instances.control(), INSTANCES[0], GROUP)?.len(), 1);
-
-    lab.operator().run_to(&["run", GROUP, "rejoin", "-i", "member=a", &accept], "succeeded");
-    lab.check_replicates_from(1).await
-}
 
 mod long {
     use super::*;
@@ -62,17 +39,25 @@ mod long {
         check_failover_and_move(AvailabilityGroupClusterType::Wsfc, Loss::Host).await;
     }
 
+    /// The old primary returns writable, and rejoin must demote it.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn group_without_cluster_is_protected_again_after_lost_database() {
+        check_failover_and_move(AvailabilityGroupClusterType::None, Loss::Server).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn returned_primary_without_cluster_is_taken_offline_with_its_data() -> Result<()> {
+        let mut lab = fence_returned_primary().await?;
+        assert!(!lab.database(0).is_writable().await.unwrap_or(false) && lab.database(1).is_writable().await?);
+        assert_eq!(writer::hardened(lab.instances.control(), INSTANCES[0], GROUP)?.len(), 1);
+
+        lab.operator().run_to(&["run", GROUP, "rejoin", "-i", "member=a", ACCEPT_DATA_LOSS], "succeeded");
+        lab.check_replicates_from(1).await
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn failover_returns_to_fenced_primary_without_cluster() -> Result<()> {
-        let mut lab = PlainLab::start(AvailabilityGroupClusterType::None).await?;
-        lab.check_replicates_from(0).await?;
-        lab.operator().wait_for_assessment("b", "ready", "");
-        lab.lose(0, Loss::Host).await?;
-        let accept = format!("--accept-data-loss={GROUP}");
-        lab.operator().run_to(&["failover", GROUP, &accept, "--override", "lease=it is off"], "succeeded");
-        lab.restart(0, Loss::Host).await?;
-        wait_until_first_replica_is_fenced(&lab)?;
-
+        let mut lab = fence_returned_primary().await?;
         lab.lose(1, Loss::Host).await?;
         contract::fail_over_as_forecast(&lab, 1)?;
         assert!(lab.database(0).is_writable().await?);
@@ -80,12 +65,21 @@ mod long {
     }
 }
 
-fn wait_until_first_replica_is_fenced(lab: &PlainLab) -> Result<()> {
+/// Loses the primary's host, fails over, and boots that host again.
+async fn fence_returned_primary() -> Result<PlainLab> {
+    let mut lab = PlainLab::start(AvailabilityGroupClusterType::None).await?;
+    lab.check_replicates_from(0).await?;
+    lab.operator().wait_for_assessment("b", "ready", "");
+    lab.lose(0, Loss::Host).await?;
+    lab.operator().run_to(&["failover", GROUP, ACCEPT_DATA_LOSS, "--override", "lease=it is off"], "succeeded");
+
+    lab.restart(0, Loss::Host).await?;
     poll_until(WAIT_TIMEOUT, "the fence", || {
         let world = lab.instances.control().world()?;
         ensure!(world.replica(INSTANCES[0], "Orders").is_some_and(|replica| replica.taken_offline));
         Ok(())
-    })
+    })?;
+    Ok(lab)
 }
 
 /// The contract's other cases run on Genesys Framework.

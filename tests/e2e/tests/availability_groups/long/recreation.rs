@@ -73,8 +73,14 @@ async fn back_up_log_during(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn join_applies_log_backup_that_was_taken_after_the_restore() {
+async fn secondary_that_differs_from_the_primary_is_recreated_or_reported() {
     let mut lab = lab_with_lost_database().await;
+    join_applies_log_backup_that_was_taken_after_the_restore(&mut lab).await;
+    copy_that_was_recovered_by_hand_is_replaced_only_with_consent(&mut lab).await;
+    status_names_login_that_the_secondary_lacks(&lab);
+}
+
+async fn join_applies_log_backup_that_was_taken_after_the_restore(lab: &mut PlainLab) {
     let path = format!("{}/scheduled.trn", lab.directory.path().display());
     let (control, join) = (lab.instances.control(), (INSTANCES[1], "SET HADR AVAILABILITY GROUP"));
     let run = back_up_log_during(control, join, &lab.database(0), || lab.operator().start(&REJOIN), &path).await;
@@ -112,33 +118,9 @@ async fn pom_keeps_running_if_scheduled_log_backup_is_unreadable() {
     assert_eq!(stops(), before);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wait_for_database_that_cannot_recover_ends() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let lab = pom::install(directory.path()).await;
-    let operator = GroupCliRunner { cluster: &lab.cluster, group: pom_lab::GROUP };
-    pom::db2(&lab).inject(ReplicaFault::LostFile);
-
-    let wait = [
-        "run",
-        pom_lab::GROUP,
-        "resume-data-movement",
-        "-i",
-        "member=db2",
-        "-i",
-        "resumed=true",
-        "--override",
-        "window=a test",
-    ];
-    let view = operator.run_to(&wait, "halted");
-    assert!(view.to_string().contains("no progress for 30 s"), "{view}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn status_names_login_that_the_secondary_lacks() {
-    let lab = PlainLab::start(AvailabilityGroupClusterType::Wsfc).await.expect("a lab");
+fn status_names_login_that_the_secondary_lacks(lab: &PlainLab) {
     let login = SqlLoginAccount::with_permissions("shop", "Secret-2", &[]);
-    change(&lab, |world| drop(world.servers.get_mut(INSTANCES[0]).unwrap().logins.insert("shop".to_owned(), login)));
+    change(lab, |world| drop(world.servers.get_mut(INSTANCES[0]).unwrap().logins.insert("shop".to_owned(), login)));
     lab.apply_overrides("alike: { sql-logins: { every: 1m } }").expect("a shorter interval");
 
     let named = poll_until(2 * WAIT_TIMEOUT, "the missing login", || {
@@ -149,9 +131,7 @@ async fn status_names_login_that_the_secondary_lacks() {
     named.expect("status names it");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copy_that_was_recovered_by_hand_is_replaced_only_with_consent() {
-    let mut lab = PlainLab::start(AvailabilityGroupClusterType::Wsfc).await.expect("a lab");
+async fn copy_that_was_recovered_by_hand_is_replaced_only_with_consent(lab: &mut PlainLab) {
     lab.secondary().inject(ReplicaFault::NotJoined);
     let master = SqlServerEndpoint { database: "master".to_owned(), ..lab.database(1) };
     master.connect().await.expect("a session").run("RESTORE DATABASE orders WITH RECOVERY").await.expect("recovered");
@@ -208,13 +188,6 @@ async fn lab_with_required_secondary() -> PlainLab {
         session.run(&format!("ALTER AVAILABILITY GROUP [Orders] {clause}")).await.expect(clause);
     }
     lab
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commits_that_wait_for_a_required_secondary_are_an_outage() {
-    let lab = lab_with_required_secondary().await;
-    lab.secondary().inject(ReplicaFault::Stopped);
-    wait_for_service(&lab.cluster, GROUP, "no_commits", "REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT");
 }
 
 mod release {
@@ -284,5 +257,8 @@ mod release {
         lab.operator().run_to(&["run", GROUP, "rejoin", "-i", "member=a", "--accept-data-loss=orders"], "succeeded");
         assert_eq!(required(&lab), 1);
         lab.check_replicates_from(1).await.expect("a replicates");
+
+        lab.lose(0, Loss::Server).await.expect("stopped");
+        wait_for_service(&lab.cluster, GROUP, "no_commits", "REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT");
     }
 }
