@@ -13,7 +13,7 @@ use baton_lab::{
 };
 use baton_system_tests::{
     contract::{self, Case, LabService, Loss, ProductLab},
-    contract_tests, table_tests,
+    contract_tests,
     verdict::wait_until_healthy,
 };
 use baton_test_kit::poll::poll_until;
@@ -35,12 +35,6 @@ mod of_genesys {
     baton_system_tests::application_tests!(check_genesys);
 }
 
-table_tests! {
-    mod genesys_rejoin => check_genesys_rejoin;
-    not_joined: ReplicaFault::NotJoined,
-    suspect: ReplicaFault::Suspect,
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn genesys_is_protected_again_after_lost_database() {
     check_genesys(Case::Failover(Loss::Server)).await;
@@ -48,6 +42,18 @@ async fn genesys_is_protected_again_after_lost_database() {
 
 mod long {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn genesys_rejoin_recreates_unjoined_or_suspect_database() {
+        let mut site = Genesys::start().await;
+        let rejoin = ["run", NAME, "rejoin", "-i", "member=site2", &format!("--accept-data-loss={NAME}")];
+        for fault in [ReplicaFault::NotJoined, ReplicaFault::Suspect] {
+            genesys::node2(&site.lab, GENESYS_DATABASE).inject(fault);
+            genesys::operator(&site.lab).run_to(&rejoin, "succeeded");
+            site.check_replicates_from(0).await.expect("site 2 replicates");
+            wait_until_healthy(site.cluster(), NAME);
+        }
+    }
 
     /// POM has its own runbook for drills.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,15 +91,6 @@ async fn check_genesys(case: Case) {
 
 async fn check_pom(case: Case) {
     contract::check(&mut Pom::start().await, case).await.expect("the contract holds");
-}
-
-async fn check_genesys_rejoin(fault: ReplicaFault) {
-    let mut site = Genesys::start().await;
-    genesys::node2(&site.lab, GENESYS_DATABASE).inject(fault);
-    let rejoin = ["run", NAME, "rejoin", "-i", "member=site2", &format!("--accept-data-loss={NAME}")];
-    genesys::operator(&site.lab).run_to(&rejoin, "succeeded");
-    site.check_replicates_from(0).await.expect("site 2 replicates");
-    wait_until_healthy(site.cluster(), NAME);
 }
 
 /// The configuration of every availability group, and the owners of the primary's databases.

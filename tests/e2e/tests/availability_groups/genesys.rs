@@ -14,7 +14,7 @@ use baton_lab::{
     horizon,
     sqlserver::{SERVICE, SqlServerWriter, world::group::AvailabilityGroupClusterType, writer},
 };
-use baton_system_tests::{table_tests, verdict::wait_for_service};
+use baton_system_tests::verdict::wait_for_service;
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
@@ -26,13 +26,6 @@ use crate::{
 const FAILOVER: [&str; 3] = ["failover", NAME, ACCEPT_DATA_LOSS];
 pub const SWITCHBACK: [&str; 3] = ["run", NAME, "switchback"];
 const RESEED: [&str; 3] = ["run", NAME, "reseed"];
-
-// Each row holds a fault that refuses a forced failover, and the fix that the error must suggest.
-table_tests! {
-    mod forced_failover => check_forced_failover;
-    suspect: (ReplicaFault::Suspect, "SET HADR OFF"),
-    frozen: (ReplicaFault::Frozen, "restart it if it hangs"),
-}
 
 /// Installs a simulated Genesys Framework and starts it at site 1.
 pub async fn install(directory: &Path) -> GenesysInstallation {
@@ -84,35 +77,36 @@ async fn install_with_load(directory: &Path) -> GenesysInstallation {
     lab
 }
 
-/// Checks that a forced failover is refused with `remedy`, and succeeds once that is applied.
-async fn check_forced_failover((fault, remedy): (ReplicaFault, &str)) {
-    let directory = tempfile::tempdir().expect("a directory");
-    let lab = install_with_load(directory.path()).await;
-    let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
-    operator.wait_for_assessment("site2", "ready", "");
-    secondary.inject(fault);
-    let (assessment, reason) = fault.expected_status();
-    operator.wait_for_assessment("site2", assessment, reason);
-    lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
-
-    operator.assert_refused(&FAILOVER, remedy);
-    match fault {
-        ReplicaFault::Suspect => secondary.inject(ReplicaFault::NotJoined),
-        _ => secondary.repair(fault).await,
-    }
-    poll_until(WAIT_TIMEOUT, "plan without a refusal", || {
-        let warnings = lab.cluster.json(&["plan", NAME, "failover"])?["warnings"].to_string();
-        ensure!(!warnings.contains("BTN-0106"), "{warnings}");
-        Ok(())
-    })
-    .expect("the repair takes effect");
-
-    operator.run_to(&FAILOVER, "succeeded");
-    assert_serving(&lab, GenesysSite::Two);
-}
-
 mod long {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn forced_failover_is_refused_until_its_remedies_are_applied() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install_with_load(directory.path()).await;
+        let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
+        operator.wait_for_assessment("site2", "ready", "");
+        secondary.inject(ReplicaFault::Suspect);
+        operator.wait_for_assessment("site2", "not_ready", "SUSPECT");
+        lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
+
+        operator.assert_refused(&FAILOVER, "SET HADR OFF");
+        secondary.inject(ReplicaFault::NotJoined);
+
+        secondary.inject(ReplicaFault::Frozen);
+        operator.wait_for_assessment("site2", "unknown", "");
+        operator.assert_refused(&FAILOVER, "restart it if it hangs");
+        secondary.repair(ReplicaFault::Frozen).await;
+        poll_until(WAIT_TIMEOUT, "plan without a refusal", || {
+            let warnings = lab.cluster.json(&["plan", NAME, "failover"])?["warnings"].to_string();
+            ensure!(!warnings.contains("BTN-0106"), "{warnings}");
+            Ok(())
+        })
+        .expect("the repair takes effect");
+
+        operator.run_to(&FAILOVER, "succeeded");
+        assert_serving(&lab, GenesysSite::Two);
+    }
 
     fn wait_for_proxy(lab: &GenesysInstallation, server: Option<&str>) {
         let expected = server.map(|machine| lab.genesys.fleet.machine(machine).at(CONFIG_PORT));
@@ -141,29 +135,32 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn service_is_down_only_without_both_configuration_servers() {
+    async fn faults_of_the_configuration_servers_are_reported_and_repaired() {
         let directory = tempfile::tempdir().expect("a directory");
         let lab = install(directory.path()).await;
         wait_until_serving(&lab);
 
-        lab.genesys.fleet.kill("conf1", CONFIG).expect("killed");
-        wait_for_proxy(&lab, Some("conf1b"));
-        wait_for_service(&lab.cluster, NAME, "degraded", "confserv has failed");
-        assert_eq!(find_alert(&lab, "serving/confserv")["command"], "baton plan framework start");
-
-        lab.genesys.fleet.kill("conf1b", CONFIG_BACKUP).expect("killed");
-        wait_for_proxy(&lab, None);
-        wait_for_service(&lab.cluster, NAME, "down", "confserv");
-
-        operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
-        wait_for_proxy(&lab, Some("conf1"));
-        wait_until_serving(&lab);
+        names_that_point_to_standby_are_reported_and_restored(&lab, directory.path()).await;
+        service_is_down_only_without_both_configuration_servers(&lab);
+        start_finishes_when_restarted_configuration_server_stays_backup(&lab);
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn start_finishes_when_restarted_configuration_server_stays_backup() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let lab = install(directory.path()).await;
+    fn service_is_down_only_without_both_configuration_servers(lab: &GenesysInstallation) {
+        lab.genesys.fleet.kill("conf1", CONFIG).expect("killed");
+        wait_for_proxy(lab, Some("conf1b"));
+        wait_for_service(&lab.cluster, NAME, "degraded", "confserv has failed");
+        assert_eq!(find_alert(lab, "serving/confserv")["command"], "baton plan framework start");
+
+        lab.genesys.fleet.kill("conf1b", CONFIG_BACKUP).expect("killed");
+        wait_for_proxy(lab, None);
+        wait_for_service(&lab.cluster, NAME, "down", "confserv");
+
+        operator(lab).run_to(&["run", NAME, "start"], "succeeded");
+        wait_for_proxy(lab, Some("conf1"));
+        wait_until_serving(lab);
+    }
+
+    fn start_finishes_when_restarted_configuration_server_stays_backup(lab: &GenesysInstallation) {
         let fleet = &lab.genesys.fleet;
         let shorter = "within: 15s, limit: 6m";
         lab.group_file.edit_product(&lab.cluster, "product.yaml", "within: 5m, limit: 6m", shorter).expect("edited");
@@ -175,45 +172,47 @@ mod long {
         fs::write(&file, service.to_string()).expect("written");
 
         fleet.kill("conf1", CONFIG).expect("killed");
-        wait_for_proxy(&lab, Some("conf1b"));
+        wait_for_proxy(lab, Some("conf1b"));
         fleet.kill("conf1", SCS).expect("killed");
 
-        operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
-        assert_serving(&lab, GenesysSite::One);
-        wait_for_proxy(&lab, Some("conf1b"));
-        wait_until_serving(&lab);
+        operator(lab).run_to(&["run", NAME, "start"], "succeeded");
+        assert_serving(lab, GenesysSite::One);
+        wait_for_proxy(lab, Some("conf1b"));
+        wait_until_serving(lab);
 
         fleet.kill("conf1b", CONFIG_BACKUP).expect("killed");
-        wait_for_proxy(&lab, Some("conf1"));
+        wait_for_proxy(lab, Some("conf1"));
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn names_that_point_to_standby_are_reported_and_restored() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let lab = install(directory.path()).await;
-        let (fleet, dns) = (&lab.genesys.fleet, SimulatedDns::create(&directory.path().join("names")).expect("DNS"));
-        wait_until_serving(&lab);
+    async fn names_that_point_to_standby_are_reported_and_restored(lab: &GenesysInstallation, directory: &Path) {
+        let (fleet, dns) = (&lab.genesys.fleet, SimulatedDns::create(&directory.join("names")).expect("DNS"));
 
         dns.point(CONFIG_NAME, fleet.machine("conf2").address).expect("a record");
         dns.point(CONFIG_BACKUP_NAME, fleet.machine("conf2b").address).expect("a record");
         // The proxies resolve the names again when they lose their server.
         fleet.service("conf1", CONFIG, "stop").await.expect("stopped");
         fleet.service("conf1", CONFIG, "start").await.expect("started");
-        wait_for_proxy(&lab, None);
+        wait_for_proxy(lab, None);
         for key in ["serving/names", "serving/names-backup"] {
-            assert_eq!(find_alert(&lab, key)["command"], "baton plan framework restore-names");
+            assert_eq!(find_alert(lab, key)["command"], "baton plan framework restore-names");
         }
 
-        operator(&lab).run_to(&["run", NAME, "restore-names"], "succeeded");
-        wait_for_proxy(&lab, Some("conf1"));
-        wait_until_serving(&lab);
+        operator(lab).run_to(&["run", NAME, "restore-names"], "succeeded");
+        wait_for_proxy(lab, Some("conf1"));
+        wait_until_serving(lab);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn changes_to_the_availability_group_block_only_unsafe_runs() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install(directory.path()).await;
+        start_accepts_database_that_the_group_file_omits(&lab);
+        required_secondary_blocks_switchback(&lab).await;
+        database_removed_from_availability_group_is_not_replicated(&lab).await;
     }
 
     /// The run makes both nodes asynchronous, after which no commit would complete.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn required_secondary_blocks_switchback() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let lab = install(directory.path()).await;
+    async fn required_secondary_blocks_switchback(lab: &GenesysInstallation) {
         let mut session = lab.genesys.database(GenesysSite::One, "master").connect().await.expect("a session");
         for clause in [
             "MODIFY REPLICA ON N'NODE1' WITH (AVAILABILITY_MODE = SYNCHRONOUS_COMMIT)",
@@ -222,9 +221,12 @@ mod long {
         ] {
             session.run(&format!("ALTER AVAILABILITY GROUP [{GROUP}] {clause}")).await.expect(clause);
         }
-        operator(&lab).wait_for_assessment("site2", "ready", "");
+        operator(lab).wait_for_assessment("site2", "ready", "");
 
-        operator(&lab).assert_refused(&SWITCHBACK, "Set REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT to 0");
+        operator(lab).assert_refused(&SWITCHBACK, "Set REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT to 0");
+        let remedy =
+            format!("ALTER AVAILABILITY GROUP [{GROUP}] SET (REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT = 0)");
+        session.run(&remedy).await.expect("the remedy works");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -303,21 +305,16 @@ mod long {
         }
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn start_accepts_database_that_the_group_file_omits() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let lab = install(directory.path()).await;
+    fn start_accepts_database_that_the_group_file_omits(lab: &GenesysInstallation) {
         lab.group_file.apply_overrides(&lab.cluster, "vars: { databases: [config, logs1] }").expect("applied");
 
-        operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
-        assert_serving(&lab, GenesysSite::One);
+        operator(lab).run_to(&["run", NAME, "start"], "succeeded");
+        assert_serving(lab, GenesysSite::One);
+        lab.group_file.apply_overrides(&lab.cluster, "vars: { databases: [config, logs1, logs2] }").expect("applied");
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn database_removed_from_availability_group_is_not_replicated() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let lab = install(directory.path()).await;
-        let operator = operator(&lab);
+    async fn database_removed_from_availability_group_is_not_replicated(lab: &GenesysInstallation) {
+        let operator = operator(lab);
         operator.wait_for_assessment("site2", "ready", "");
         let mut session = lab.genesys.database(GenesysSite::One, "master").connect().await.expect("a session");
         session.run("ALTER AVAILABILITY GROUP [Framework] REMOVE DATABASE [config]").await.expect("removed");
