@@ -65,6 +65,7 @@ mod long {
         master.connect().await.expect("a session").run(require).await.expect("a required secondary");
         operator.wait_for_assessment("db2", "ready", "");
 
+        outdated_password_on_target_blocks_switchover(&pom);
         operator.run_to(&SWITCHOVER, "succeeded");
         let mut session = pom.database(1).connect().await.expect("a session");
         let insert = format!("INSERT INTO dbo.{} (number, payload) VALUES (1, N'x')", writer::TABLE);
@@ -75,10 +76,7 @@ mod long {
         wait_until_healthy(&pom.cluster, GROUP);
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn outdated_password_on_target_blocks_switchover() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pom = install(directory.path()).await;
+    fn outdated_password_on_target_blocks_switchover(pom: &AvayaPomLab) {
         let (operator, endpoint) = (GroupCliRunner { cluster: &pom.cluster, group: GROUP }, pom.database(1));
         // All logins of the lab have the same password.
         let login = format!(
@@ -108,7 +106,6 @@ mod long {
         set_password("Outdated-1");
         operator.assert_refused(&SWITCHOVER, "Give the login its current password on POMDB2");
         set_password(&endpoint.password);
-        operator.run_to(&SWITCHOVER, "succeeded");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -174,9 +171,15 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn unhealthy_secondary_shows_in_status_and_blocks_switchover() {
+    async fn faults_show_in_status_and_stop_no_pom_server() {
         let directory = tempfile::tempdir().expect("a directory");
         let pom = install(directory.path()).await;
+        stopped_pom_degrades_a_healthy_group(&pom).await;
+        listed_database_outside_availability_group_blocks_switchover(&pom);
+        unhealthy_secondary_shows_in_status_and_blocks_switchover(&pom).await;
+    }
+
+    async fn unhealthy_secondary_shows_in_status_and_blocks_switchover(pom: &AvayaPomLab) {
         let thresholds = "
         samples: { ag: { max_lag: 4s } }
         connections:
@@ -187,7 +190,7 @@ mod long {
         shorten_session_timeout(pom.instances.control());
         pom.instances.control().set_load(DATABASE, 5).expect("a load");
         let operator = GroupCliRunner { cluster: &pom.cluster, group: GROUP };
-        let starts_and_stops = effects(&pom).expect("POM's journals").len();
+        let starts_and_stops = effects(pom).expect("POM's journals").len();
         operator.wait_for_assessment("db3", "ready", "");
 
         let mut previous = None;
@@ -202,23 +205,20 @@ mod long {
         ] {
             eprintln!("{fault:?}");
             if let Some(previous) = previous.replace(fault) {
-                db2(&pom).repair(previous).await;
+                db2(pom).repair(previous).await;
             }
             operator.wait_for_assessment("db2", "ready", "");
-            db2(&pom).inject(fault);
+            db2(pom).inject(fault);
             let (assessment, reason) = fault.expected_status();
             operator.wait_for_assessment("db2", assessment, reason);
             operator.wait_for_alert("standby/db2");
             operator.assert_refused(&SWITCHOVER, "BTN-0262");
-            assert_eq!(effects(&pom).expect("POM's journals").len(), starts_and_stops, "POM was stopped");
-            assert_serving(&pom, "POMDB1").await;
+            assert_eq!(effects(pom).expect("POM's journals").len(), starts_and_stops, "POM was stopped");
+            assert_serving(pom, "POMDB1").await;
         }
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn listed_database_outside_availability_group_blocks_switchover() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pom = install(directory.path()).await;
+    fn listed_database_outside_availability_group_blocks_switchover(pom: &AvayaPomLab) {
         let operator = GroupCliRunner { cluster: &pom.cluster, group: GROUP };
         pom.group_file.apply_overrides(&pom.cluster, "vars: { databases: [POM, reports] }").expect("applied");
         operator.wait_for_assessment("db2", "not_ready", "not replicated: database reports");
@@ -226,23 +226,23 @@ mod long {
 
         let status = pom.cluster.json(&["status", GROUP]).expect("the status").to_string();
         assert!(status.contains("ADD DATABASE") && !status.contains("rejoin -i member=db2"), "{status}");
-        let starts_and_stops = effects(&pom).expect("POM's journals").len();
+        let starts_and_stops = effects(pom).expect("POM's journals").len();
         let rejoin = ["run", GROUP, "rejoin", "-i", "member=db2", "--override", "window=a test"];
         operator.assert_refused(&rejoin, "ADD DATABASE");
-        assert_eq!(effects(&pom).expect("POM's journals").len(), starts_and_stops, "POM was stopped");
+        assert_eq!(effects(pom).expect("POM's journals").len(), starts_and_stops, "POM was stopped");
 
         pom.group_file.apply_overrides(&pom.cluster, "vars: { databases: [POM] }").expect("applied");
         operator.wait_for_assessment("db2", "ready", "");
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn stopped_pom_degrades_a_healthy_group() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pom = install(directory.path()).await;
+    async fn stopped_pom_degrades_a_healthy_group(pom: &AvayaPomLab) {
         pom.group_file.apply_overrides(&pom.cluster, "components: { pom: { every: 1s } }").expect("a faster probe");
         wait_until_healthy(&pom.cluster, GROUP);
         pom.fleet.service("pom1", POM_SERVICE, "stop").await.expect("stopped");
         wait_for_service(&pom.cluster, GROUP, "degraded", "pom1");
+
+        pom.fleet.service("pom1", POM_SERVICE, "start").await.expect("started");
+        wait_until_healthy(&pom.cluster, GROUP);
     }
 
     mod release {

@@ -8,8 +8,9 @@ use baton_lab::{
 };
 use baton_test_kit::poll::poll_until;
 
-use crate::driver::{
-    RUN_TIMEOUT, drive, no_op, pom, request_run, restart_instance, start_resume, start_switchover, stop, track_orders,
+use crate::{
+    driver::{RUN_TIMEOUT, drive, no_op, pom, request_run, restart_instance, start_resume, stop, track_orders},
+    planned::switchover_changes_databases_only_after_all_pom_servers_stop,
 };
 
 const RESUME: [&str; 5] = ["run", GROUP, "resume-data-movement", "-i", "member=db1"];
@@ -41,11 +42,7 @@ fn assert_refused(pom: &AvayaPomLab, requests: impl FnOnce(&AvayaPomLab) -> Outp
 async fn resuming_replication_is_refused_while_avaya_pom_is_running() {
     let directory = tempfile::tempdir().expect("a folder");
     let mut pom = pom(directory.path()).await;
-    let mut orders = track_orders(&pom);
-    let run = start_switchover(&pom, "db2");
-    let outcome =
-        drive(&mut pom, &mut orders, &run, async |_, _| no_op().await, async |_, reason| panic!("{reason}")).await;
-    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
+    switchover_changes_databases_only_after_all_pom_servers_stop(&mut pom).await;
     restart_instance(&pom, "pomdb1").await;
 
     let outside = |pom: &AvayaPomLab| {
