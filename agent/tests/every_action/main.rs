@@ -58,6 +58,7 @@ mod groups;
 mod http;
 mod agent_process;
 mod logical;
+mod logical_schema;
 mod mysql;
 mod pg;
 mod pg_commits;

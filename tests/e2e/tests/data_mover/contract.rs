@@ -30,26 +30,6 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn secondary_is_not_ready_while_its_columns_differ() {
-        let mut lab = Lab::start().await;
-        for (side, change, assessment, reason) in [
-            (Primary, "add scope text not null default 'all'", "not_ready", "table public.setting"),
-            (Secondary, "add scope text not null default 'all'", "ready", ""),
-            (Primary, "alter scope set default 'none'", "not_ready", "default, NOT NULL constraint or partition"),
-            (Secondary, "alter scope set default 'none'", "ready", ""),
-            (Secondary, "add one int, add two int", "not_ready", "table public.setting"),
-            (Primary, "add two int, add one int", "ready", ""),
-        ] {
-            lab.sql(side, &format!("alter table setting {change}")).await;
-            lab.installation.wait_for_standby(assessment, reason).expect("the assessment");
-        }
-
-        // The order of the columns does not matter.
-        lab.sql(Primary, "update setting set one = 1, two = 2").await;
-        drive(&mut lab.installation, &["run", NAME, "switchover"], async |_, _| {}).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn dropped_table_refuses_switchover_but_not_failover() {
         let mut lab = Lab::start().await;
         let refresh = "alter subscription datamover_sub refresh publication with (copy_data = false)";
@@ -101,21 +81,6 @@ mod long {
             assert!(!output.status.success() && text.contains(table), "{text}");
             assert_eq!(count_stops(), before, "{text}");
         }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn switchback_to_reinstalled_server_replicates() {
-        let mut lab = Lab::start().await;
-        lab.installation.wait_for_standby("ready", "").expect("a standby");
-        drive(&mut lab.installation, &["run", NAME, "switchover"], async |_, _| {}).await;
-        let drop_all =
-            "do $$ begin execute (select format('drop publication %I', pubname) from pg_publication); end $$";
-        lab.sql(Primary, drop_all).await;
-        // The WAL of a new server is far behind the subscription's position.
-        lab.sql(Secondary, "select pg_replication_origin_advance(roname, '5/0') from pg_replication_origin").await;
-
-        drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
-        lab.check_replicates_from(0).await.expect("the pair works");
     }
 
     baton_system_tests::contract_tests!(check_contract, except lost_database);

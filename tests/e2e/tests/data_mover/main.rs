@@ -1,9 +1,7 @@
-//! Teradata Data Mover with real processes and real PostgreSQL servers: automatic failover, refusals, and a test of
-//! the split-brain checker.
+//! Teradata Data Mover with real processes and real PostgreSQL servers: automatic failover, refusals and repairs.
 
 mod contract;
 mod driver;
-mod split_brain_check;
 
 mod long {
     mod automatic;

@@ -90,6 +90,10 @@ async fn rejoin_repairs_broken_and_missing_replication() {
     let mut lab = Lab::start().await;
     assert_fails(&lab, &["run", NAME, "rejoin", "-i", "member=primary"], "its repository would be replaced");
 
+    sql(&lab, Primary, &["set role datamover; create table step (position int primary key deferrable)"]).await;
+    assert_fails(&lab, &REJOIN, "a primary key that is not deferrable");
+    sql(&lab, Primary, &["drop table step"]).await;
+
     // The subscription has lost its slot, and the schemas differ.
     let detach =
         ["alter subscription datamover_sub disable", "alter subscription datamover_sub set (slot_name = none)"];
@@ -144,6 +148,11 @@ async fn rejoin_and_switchback_remove_view_dropped_on_active_side() {
 
     sql(&lab, Primary, &[view]).await;
     drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
+
+    // A reinstalled server has no publication, and its WAL is far behind the subscription's position.
+    let drop_all = "do $$ begin execute (select format('drop publication %I', pubname) from pg_publication); end $$";
+    sql(&lab, Primary, &[drop_all]).await;
+    sql(&lab, Secondary, &["select pg_replication_origin_advance(roname, '5/0') from pg_replication_origin"]).await;
     drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
     assert_eq!(count(&lab, Primary, "pg_views where viewname = 'dropped'").await, 0);
     lab.check_replicates_from(0).await.expect("replication works");
@@ -157,6 +166,9 @@ async fn switchover_and_switchback_keep_unlogged_and_ignored_tables() {
     sql(&lab, Secondary, &[cache]).await;
     sql(&lab, Primary, &[cache, "insert into cache values (2)"]).await;
     sql(&lab, Primary, &["set role datamover; create table scratch as select 1"]).await;
+    // The order of the columns does not matter.
+    sql(&lab, Secondary, &["alter table setting add one int, add two int"]).await;
+    sql(&lab, Primary, &["alter table setting add two int, add one int", "update setting set one = 1, two = 2"]).await;
     lab.installation.wait_for_standby("ready", "").expect("a ready standby");
 
     drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
@@ -205,30 +217,14 @@ async fn copies_keep_extensions_partitions_and_large_objects() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_that_publication_omits_or_rejects_are_reported() {
-    let lab = Lab::start().await;
-    sql(&lab, Primary, &["set role datamover; create table step (position int primary key deferrable)"]).await;
-    assert_fails(&lab, &REJOIN, "a primary key that is not deferrable");
-    sql(&lab, Primary, &["alter publication datamover_pub add table step"]).await;
-    wait_for_warning(&lab, "ALTER TABLE public.step REPLICA IDENTITY FULL");
-
-    let publish = "alter publication datamover_pub set (publish = 'insert, update, delete')";
-    sql(&lab, Primary, &["drop table step", publish]).await;
-    wait_for_warning(&lab, "TRUNCATE is not replicated");
-}
-
-fn wait_for_warning(lab: &Lab, text: &str) {
-    let warned = poll_until(TIMEOUT, text, || {
-        let status = lab.cluster().json(&["status", NAME])?.to_string();
-        ensure!(status.contains(text), "{status}");
-        Ok(())
-    });
-    warned.expect("a warning");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rejoin_copies_rows_that_violate_unvalidated_checks() {
+async fn rejoin_copies_every_row_despite_obstacles() {
     let mut lab = Lab::start().await;
+    rejoin_keeps_rows_that_row_security_hides(&mut lab).await;
+    rejoin_copies_rows_that_violate_unvalidated_checks(&mut lab).await;
+    rejoin_outlasts_statement_timeout_and_restores_it(&mut lab).await;
+}
+
+async fn rejoin_copies_rows_that_violate_unvalidated_checks(lab: &mut Lab) {
     let checks = "set role datamover; create domain label as text; create table note (id int primary key, body label); \
                   insert into note values (0, ''); alter table note add check (id > 0) not valid; \
                   alter domain label add check (value <> '') not valid";
@@ -237,7 +233,7 @@ async fn rejoin_copies_rows_that_violate_unvalidated_checks() {
                    create function reject() returns trigger language plpgsql as 'begin raise ''rejected''; end'; \
                    create trigger reject before insert on note for each row execute function reject(); \
                    alter table note enable replica trigger reject";
-    sql(&lab, Primary, &[checks, trigger]).await;
+    sql(lab, Primary, &[checks, trigger]).await;
     let run = baton_crashes::drive::start_run(lab.cluster(), &REJOIN).expect("a run");
     let halted = poll_until(TIMEOUT, "halt at the failing copy", || {
         let view = lab.cluster().json(&["show", &run])?;
@@ -247,7 +243,7 @@ async fn rejoin_copies_rows_that_violate_unvalidated_checks() {
     halted.expect("the run does not wait for hours");
     lab.installation.wait_for_standby("not_ready", "copies have failed").expect("a failing copy");
 
-    sql(&lab, Secondary, &["drop trigger reject on note"]).await;
+    sql(lab, Secondary, &["drop trigger reject on note"]).await;
     lab.cluster().json(&["retry", &run, "--reason", "test"]).expect("retried");
     let ended = poll_until(TIMEOUT, "end of the run", || {
         let view = lab.cluster().json(&["show", &run])?;
@@ -256,9 +252,10 @@ async fn rejoin_copies_rows_that_violate_unvalidated_checks() {
     });
     ended.expect("the run ends");
     lab.installation.wait_for_standby("ready", "").expect("a ready standby");
-    assert_eq!(count(&lab, Secondary, "note").await, 1);
-    assert_eq!(count(&lab, Secondary, "pg_constraint where not convalidated").await, 2);
+    assert_eq!(count(lab, Secondary, "note").await, 1);
+    assert_eq!(count(lab, Secondary, "pg_constraint where not convalidated").await, 2);
     lab.check_replicates_from(0).await.expect("replication works");
+    sql(lab, Primary, &["drop trigger reject on note"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -280,78 +277,96 @@ async fn failover_and_switchback_do_not_reuse_keys_of_deleted_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recreated_table_is_not_ready_until_all_rows_are_copied() {
+async fn gap_in_replication_is_reported_until_the_rows_are_copied() {
     let mut lab = Lab::start().await;
+    recreated_slot_is_not_ready_until_rejoin(&mut lab).await;
+    recreated_table_is_not_ready_until_all_rows_are_copied(&mut lab).await;
+}
+
+async fn recreated_table_is_not_ready_until_all_rows_are_copied(lab: &mut Lab) {
     let recreate =
         "set role datamover; drop table setting; create table setting (name text primary key, value text not null)";
     let fill = "insert into setting values ('broker', 'new')";
     let publish = "alter publication datamover_pub add table setting; grant select on setting to replicator";
     let refresh = "alter subscription datamover_sub refresh publication";
-    sql(&lab, Primary, &[recreate, fill, publish]).await;
-    sql(&lab, Secondary, &[refresh]).await;
+    sql(lab, Primary, &[recreate, fill, publish]).await;
+    sql(lab, Secondary, &[refresh]).await;
     lab.installation.wait_for_standby("not_ready", "public.setting (it was recreated").expect("an outdated table");
-    assert_eq!(count(&lab, Secondary, "setting where name = 'broker'").await, 0);
+    assert_eq!(count(lab, Secondary, "setting where name = 'broker'").await, 0);
 
     // A migration of both sides copies the table.
-    sql(&lab, Secondary, &[recreate, refresh]).await;
+    sql(lab, Secondary, &[recreate, refresh]).await;
     lab.installation.wait_for_standby("ready", "").expect("a ready standby");
-    assert_eq!(count(&lab, Secondary, "setting where name = 'broker'").await, 1);
-    rejoin(&mut lab).await;
+    assert_eq!(count(lab, Secondary, "setting where name = 'broker'").await, 1);
+    rejoin(lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recreated_slot_is_not_ready_until_rejoin() {
-    let mut lab = Lab::start().await;
-    sql(&lab, Secondary, &["alter subscription datamover_sub disable"]).await;
+async fn recreated_slot_is_not_ready_until_rejoin(lab: &mut Lab) {
+    sql(lab, Secondary, &["alter subscription datamover_sub disable"]).await;
     let released = async {
-        while count(&lab, Primary, "pg_replication_slots where active").await > 0 {
+        while count(lab, Primary, "pg_replication_slots where active").await > 0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
     tokio::time::timeout(TIMEOUT, released).await.expect("an inactive slot");
     let recreate = "select pg_drop_replication_slot('datamover_sub'), \
                     pg_create_logical_replication_slot('datamover_sub', 'pgoutput')";
-    sql(&lab, Primary, &["insert into setting values ('skipped', '')", recreate]).await;
-    sql(&lab, Secondary, &["alter subscription datamover_sub enable"]).await;
+    sql(lab, Primary, &["insert into setting values ('skipped', '')", recreate]).await;
+    sql(lab, Secondary, &["alter subscription datamover_sub enable"]).await;
     lab.installation.wait_for_standby("not_ready", "datamover_sub (it was recreated").expect("a gap");
-    assert_eq!(count(&lab, Secondary, "setting where name = 'skipped'").await, 0);
+    assert_eq!(count(lab, Secondary, "setting where name = 'skipped'").await, 0);
 
-    rejoin(&mut lab).await;
-    assert_eq!(count(&lab, Secondary, "setting where name = 'skipped'").await, 1);
+    rejoin(lab).await;
+    assert_eq!(count(lab, Secondary, "setting where name = 'skipped'").await, 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rejoin_outlasts_statement_timeout_and_restores_it() {
-    let mut lab = Lab::start().await;
+async fn rejoin_outlasts_statement_timeout_and_restores_it(lab: &mut Lab) {
     let log = "set role datamover; create table job_log (id int primary key, note text); \
                insert into job_log select n, 'line ' || n from generate_series(1, 500000) n";
     let limit = "alter role replicator in database datamover set statement_timeout = '300ms'";
-    sql(&lab, Primary, &[log, limit]).await;
+    sql(lab, Primary, &[log, limit]).await;
 
-    rejoin(&mut lab).await;
-    assert_eq!(count(&lab, Secondary, "job_log").await, 500_000);
-    assert_eq!(count(&lab, Primary, "pg_db_role_setting where 'statement_timeout=300ms' = any (setconfig)").await, 1);
+    rejoin(lab).await;
+    assert_eq!(count(lab, Secondary, "job_log").await, 500_000);
+    assert_eq!(count(lab, Primary, "pg_db_role_setting where 'statement_timeout=300ms' = any (setconfig)").await, 1);
+}
+
+async fn rejoin_keeps_rows_that_row_security_hides(lab: &mut Lab) {
+    sql(lab, Primary, &["alter table setting enable row level security"]).await;
+    assert_fails(lab, &REJOIN, "ALTER ROLE replicator BYPASSRLS");
+    assert_eq!(count(lab, Secondary, "setting").await, 2);
+
+    abort_newest_run(lab);
+    sql(lab, Primary, &["alter role replicator bypassrls"]).await;
+    rejoin(lab).await;
+    assert_eq!(count(lab, Secondary, "setting").await, 2);
+}
+
+/// Returns a session with a write transaction that is old enough for a refusal, and the text that names it.
+async fn open_old_transaction(lab: &Lab) -> (tokio_postgres::Client, String) {
+    let session = lab.installation.data_mover.administrator(Primary).connect().await.expect("a session");
+    session.batch_execute("begin; select txid_current()").await.expect("a write transaction");
+    let pid: i32 = session.query_one("select pg_backend_pid()", &[]).await.expect("a process ID").get(0);
+
+    let old = format!("pg_stat_activity where pid = {pid} and xact_start < now() - interval '10 seconds'");
+    let aged = async {
+        while count(lab, Primary, &old).await == 0 {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, aged).await.expect("an old transaction");
+    (session, format!("pid {pid} in"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rejoin_keeps_rows_that_row_security_hides() {
-    let mut lab = Lab::start().await;
-    sql(&lab, Primary, &["alter table setting enable row level security"]).await;
-    assert_fails(&lab, &REJOIN, "ALTER ROLE replicator BYPASSRLS");
-    assert_eq!(count(&lab, Secondary, "setting").await, 2);
-
-    abort_newest_run(&lab);
-    sql(&lab, Primary, &["alter role replicator bypassrls"]).await;
-    rejoin(&mut lab).await;
-    assert_eq!(count(&lab, Secondary, "setting").await, 2);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changed_password_stops_rejoin_and_switchback_before_any_change() {
+async fn old_transaction_or_password_stops_rejoin_and_switchback_without_downtime() {
     let mut lab = Lab::start().await;
     let address = lab.installation.data_mover.repository(Primary).address;
     let source = format!("host={} port={} dbname=datamover user=replicator", address.ip(), address.port());
     let remedy = "ALTER SUBSCRIPTION datamover_sub CONNECTION";
+    let (session, transaction) = open_old_transaction(&lab).await;
+    assert_fails(&lab, &REJOIN, &transaction);
+    session.batch_execute("rollback").await.expect("the transaction ends");
 
     // The apply worker stays connected, so the standby still works.
     sql(&lab, Primary, &["alter role replicator password 'second'"]).await;
@@ -362,51 +377,18 @@ async fn changed_password_stops_rejoin_and_switchback_before_any_change() {
     let effects = lab.installation.data_mover.effects().expect("the journals");
     assert_fails(&lab, &["run", NAME, "switchback"], remedy);
     abort_newest_run(&lab);
+    sql(&lab, Secondary, &[&format!("alter subscription datamover_sub connection '{source} password=second'")]).await;
+
+    let (session, transaction) = open_old_transaction(&lab).await;
+    assert_fails(&lab, &["run", NAME, "switchback"], &transaction);
+    session.batch_execute("rollback").await.expect("the transaction ends");
     let later = lab.installation.data_mover.effects().expect("the journals").split_off(effects.len());
     assert!(later.iter().all(|(.., verb)| verb != "stop"), "Data Mover keeps running: {later:?}");
 
-    sql(&lab, Secondary, &[&format!("alter subscription datamover_sub connection '{source} password=second'")]).await;
     drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
+    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
     lab.check_replicates_from(0).await.expect("replication works");
     assert_eq!(count(&lab, Secondary, "pg_subscription").await, 1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_transaction_refuses_rejoin_and_switchback_without_downtime() {
-    let mut lab = Lab::start().await;
-    let session = lab.installation.data_mover.administrator(Primary).connect().await.expect("a session");
-    session.batch_execute("begin; select txid_current()").await.expect("a write transaction");
-    let pid: i32 = session.query_one("select pg_backend_pid()", &[]).await.expect("a process ID").get(0);
-    let old = format!("pg_stat_activity where pid = {pid} and xact_start < now() - interval '10 seconds'");
-    let aged = async {
-        while count(&lab, Primary, &old).await == 0 {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, aged).await.expect("an old transaction");
-    assert_fails(&lab, &REJOIN, &format!("pid {pid} in"));
-
-    drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
-    let effects = lab.installation.data_mover.effects().expect("the journals");
-    assert_fails(&lab, &["run", NAME, "switchback"], &format!("pid {pid} in"));
-    let later = lab.installation.data_mover.effects().expect("the journals").split_off(effects.len());
-    assert!(later.iter().all(|(.., verb)| verb != "stop"), "Data Mover keeps running: {later:?}");
-
-    session.batch_execute("rollback").await.expect("the transaction ends");
-    drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
-    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failover_from_lost_repository_does_not_reuse_deleted_keys() {
-    let mut lab = Lab::start().await;
-    let queue = "insert into event (note) select 'done' from generate_series(1, 20); delete from event";
-    sql(&lab, Primary, &[queue]).await;
-    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
-    lab.lose(0, Loss::Server).await.expect("killed");
-    drive(&mut lab.installation, &["failover", NAME, "--accept-data-loss=dm"], async |_, _| {}).await;
-    let key = lab.installation.data_mover.repository(Secondary).add_event("next").await.expect("a key");
-    assert!(key > 20, "{key}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,7 +14,6 @@ use baton_lab::{
     processes::signal,
     story::command,
 };
-use baton_system_tests::table_tests;
 use baton_test_kit::poll::poll_until;
 use rustix::process::Signal;
 
@@ -48,13 +47,6 @@ const CASES: &[(LogicalSubscriberFault, &str, &str)] = &[
     (LogicalSubscriberFault::Frozen, "unknown", "sample replication failed"),
     (LogicalSubscriberFault::Stopped, "not_ready", "Start it first"),
 ];
-
-// Each row holds a fault that refuses a forced failover, and the fix that the error must suggest.
-table_tests! {
-    mod forced_failover => check_forced_failover;
-    lagging: (LogicalSubscriberFault::Lagging, "End the session that holds the lock"),
-    frozen: (LogicalSubscriberFault::Frozen, "restart it if it hangs"),
-}
 
 const CREATE_AUDIT: &str = "create table audit(id int primary key); insert into audit values (1)";
 const PUBLISH_AUDIT: &str = "alter publication datamover_pub add table audit";
@@ -187,9 +179,8 @@ async fn force_failover(lab: &mut DataMoverInstallation) {
     client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
 }
 
-/// Checks that a forced failover is refused with `remedy`, and succeeds once that is applied.
-async fn check_forced_failover((defect, remedy): (LogicalSubscriberFault, &str)) {
-    let &(_, assessment, reason) = CASES.iter().find(|case| case.0 == defect).expect("a listed fault");
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forced_failover_is_refused_until_its_remedies_are_applied() {
     let directory = driver::temp_dir();
     let mut lab = driver::build(
         directory.path(),
@@ -199,17 +190,22 @@ async fn check_forced_failover((defect, remedy): (LogicalSubscriberFault, &str))
     drive(&mut lab, &["run", NAME, "configure"], async |_, _| {}).await;
     lab.wait_for_standby("ready", "").expect("an idle subscriber is ready");
     let session = lab.data_mover.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
-    defect.inject(&lab, &session).await.expect("the defect");
-    lab.wait_for_standby(assessment, reason).expect("status names the defect");
+    LogicalSubscriberFault::Lagging.inject(&lab, &session).await.expect("the defect");
+    lab.wait_for_standby("lagging", "replication lag is").expect("status names the defect");
     lab.data_mover
         .inject_fault(DataMoverSite::Primary, DataMoverComponentToKill::Repository)
         .expect("the primary repository dies");
 
     let last_run = command::newest_run(&lab.cluster, NAME).expect("the runs");
-    check_failover_refused(&lab, &[ACCEPT_DATA_LOSS], remedy).expect("a refusal");
+    check_failover_refused(&lab, &[ACCEPT_DATA_LOSS], "End the session that holds the lock").expect("a refusal");
+    LogicalSubscriberFault::Lagging.repair(&lab, &session).await.expect("the repair");
+
+    signal_secondary_repository(&lab, Signal::STOP);
+    lab.wait_for_standby("unknown", "sample replication failed").expect("status names the defect");
+    check_failover_refused(&lab, &[ACCEPT_DATA_LOSS], "restart it if it hangs").expect("a refusal");
     assert_eq!(command::newest_run(&lab.cluster, NAME).expect("the runs"), last_run);
 
-    defect.repair(&lab, &session).await.expect("the repair");
+    signal_secondary_repository(&lab, Signal::CONT);
     force_failover(&mut lab).await;
 }
 
@@ -241,15 +237,15 @@ async fn replication_conflict_blocks_automatic_failover_after_primary_dies() {
     let directory = driver::temp_dir();
     let mut lab = build_lab_with_automatic_failover(directory.path()).await;
     let session = lab.data_mover.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
+    // No row shows that these keys were issued.
+    let queue = "insert into event (note) select 'done' from generate_series(1, 20); delete from event";
+    execute(&lab, DataMoverSite::Primary, queue).await.expect("events");
     LogicalSubscriberFault::Conflict.inject(&lab, &session).await.expect("a conflict");
     let status = lab.wait_for_standby("not_ready", "keeps failing");
     check_no_automatic_failover(&lab, DataMoverComponentToKill::Repository, "keeps failing").expect("no failover");
     status.expect("status names the conflict");
     check_failover_refused(&lab, &[], ACCEPT_DATA_LOSS).expect("a refusal");
     force_failover(&mut lab).await;
-    lab.data_mover
-        .repository(DataMoverSite::Secondary)
-        .add_event("failed over")
-        .await
-        .expect("the sequence was advanced");
+    let key = lab.data_mover.repository(DataMoverSite::Secondary).add_event("failed over").await.expect("a key");
+    assert!(key > 20, "{key}");
 }
