@@ -34,6 +34,8 @@ fn genesys_site_adds_only_its_application() {
             GenesysInstallation::build(directory.path(), helper, binaries, speed, |_| {}).await.expect("a lab");
         let (fleet, names) = (&lab.genesys.fleet, ["node2", "node1"]);
         prepare_site(&mut lab.cluster, fleet.registry(), "framework", &names);
+        plain_availability_group_needs_no_additions_and_is_audited(&lab);
+
         let options = [&TRUST[..], &["--set", "sql_user=sa"]].concat();
         let written = WrittenGroup::init(&lab.cluster, "genesys-framework", &with_addresses(fleet, &names), &options);
         assert!(written.values["primary"] == "node1" && !written.messages.contains("warning"));
@@ -56,26 +58,17 @@ fn genesys_site_adds_only_its_application() {
     });
 }
 
-#[test]
-fn plain_availability_group_needs_no_additions_and_is_audited() {
-    run_isolated(async {
-        let (directory, (helper, binaries)) = (tempfile::tempdir().expect("a directory"), programs());
-        let speed = GenesysSimulationSpeed::Quick;
-        let mut lab =
-            GenesysInstallation::build(directory.path(), helper, binaries, speed, |_| {}).await.expect("a lab");
-        let (fleet, names) = (&lab.genesys.fleet, ["node2", "node1"]);
-        prepare_site(&mut lab.cluster, fleet.registry(), "framework", &names);
+fn plain_availability_group_needs_no_additions_and_is_audited(lab: &GenesysInstallation) {
+    let (names, options) = (["node1", "node2"], [&TRUST[..], &["--set", "user=sa"]].concat());
+    let written = WrittenGroup::init(&lab.cluster, "sqlserver", &with_addresses(&lab.genesys.fleet, &names), &options);
+    assert!(written.values["primary"] == "node1" && !written.messages.contains("warning"));
+    written.complete_and_apply(&lab.cluster, "{}", "node2");
 
-        let options = [&TRUST[..], &["--set", "user=sa"]].concat();
-        let written = WrittenGroup::init(&lab.cluster, "sqlserver", &with_addresses(fleet, &names), &options);
-        assert!(written.values["primary"] == "node1" && !written.messages.contains("warning"));
-        written.complete_and_apply(&lab.cluster, "{}", "node2");
-
-        let trail = String::from_utf8(lab.cluster.baton(&["audit", "export"]).expect("baton").stdout).expect("UTF-8");
-        for name in names {
-            assert!(trail.lines().any(|line| line.contains("record discovery") && line.contains(name)), "{trail}");
-        }
-    });
+    let trail = String::from_utf8(lab.cluster.baton(&["audit", "export"]).expect("baton").stdout).expect("UTF-8");
+    for name in names {
+        assert!(trail.lines().any(|line| line.contains("record discovery") && line.contains(name)), "{trail}");
+    }
+    lab.cluster.json(&["remove", &written.name, "--yes", "--reason", "a test"]).expect("the group is removed");
 }
 
 mod release {
