@@ -1,7 +1,7 @@
 //! Builds an Avaya POM test environment with short timings, and drives runs to completion. A test can pass a callback
 //! that is called when a step is dispatched to an agent.
 
-use std::{future::Future, path::Path, process::Output, time::Duration};
+use std::{path::Path, process::Output, time::Duration};
 
 use baton_crashes::dispatch_observer::StepDispatchObserver;
 pub use baton_crashes::{
@@ -63,6 +63,15 @@ pub fn stop(pom: &AvayaPomLab) {
     assert!(POM_SERVERS.iter().all(|server| !pom.fleet.is_running(server.0, SERVICE)), "POM is stopped");
 }
 
+/// Stops POM, and resumes the data movement of db1 in a run that must not halt.
+pub async fn stop_and_resume(pom: &mut AvayaPomLab) {
+    stop(pom);
+    let mut orders = track_orders(pom);
+    let run = start_resume(pom, "db1");
+    let outcome = drive(pom, &mut orders, &run, async |_, _| {}, async |_, reason| panic!("{reason}")).await;
+    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
+}
+
 /// Drives a run to completion, confirming each `confirm` step. If the run halts, calls `repair` and retries the run.
 ///
 /// Calls `on_order` as soon as each step is first sent to an agent, even if a `baton` command is still running at that
@@ -111,8 +120,4 @@ pub async fn restart_instance(pom: &AvayaPomLab, machine: &str) {
 
 pub fn instance(machine: &str) -> &'static str {
     SERVERS.iter().find(|server| server.0 == machine).expect("a database server").1
-}
-
-pub fn no_op() -> impl Future<Output = ()> {
-    std::future::ready(())
 }

@@ -5,7 +5,7 @@ use baton_lab::{
     story::pom::milliseconds,
 };
 
-use crate::driver::{drive, no_op, start_switchover, track_orders};
+use crate::driver::{drive, start_switchover, track_orders};
 
 /// Returns the time in milliseconds at which each POM server last stopped, according to its journal.
 fn last_stops(pom: &AvayaPomLab) -> Vec<i64> {
@@ -22,14 +22,7 @@ pub async fn switchover_changes_databases_only_after_all_pom_servers_stop(pom: &
     assert!(pom.fleet.freeze("pom3", SERVICE, true));
     let mut orders = track_orders(pom);
     let run = start_switchover(pom, "db2");
-    let outcome = drive(
-        pom,
-        &mut orders,
-        &run,
-        async |_, _| no_op().await,
-        async |_, reason| panic!("unexpected halt: {reason}"),
-    )
-    .await;
+    let outcome = drive(pom, &mut orders, &run, async |_, _| {}, async |_, reason| panic!("{reason}")).await;
     assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
     let stops = last_stops(pom);
     let (first, last) = (*stops.iter().min().expect("three"), *stops.iter().max().expect("three"));

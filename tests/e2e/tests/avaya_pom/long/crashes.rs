@@ -13,8 +13,8 @@ use baton_lab::{
 use baton_test_kit::poll::poll_until;
 
 use crate::driver::{
-    FirstDispatchOfStep, Orders, RUN_TIMEOUT, RunExecutionTrace, drive, instance, no_op, pom, restart_instance,
-    start_resume, start_switchover, stop, track_orders, try_to_drive,
+    FirstDispatchOfStep, Orders, RUN_TIMEOUT, RunExecutionTrace, drive, instance, pom, restart_instance, start_resume,
+    start_switchover, stop, stop_and_resume, track_orders, try_to_drive,
 };
 
 /// The effects of a run, as recorded outside Baton.
@@ -103,7 +103,6 @@ async fn kill_instance_at_step(
             if order.step == step {
                 pom.fleet.kill(machine, sqlserver::SERVICE).expect("kill the instance");
             }
-            no_op().await;
         },
         async |pom, reason| {
             assert!(expected.iter().all(|word| reason.contains(word)), "expected all of {expected:?} in: {reason}");
@@ -205,18 +204,7 @@ async fn old_primary_lost_during_switchover_shows_as_paused_until_replication_re
     let limits = group["limits"].to_string();
     assert!(limits.contains("data movement paused on pomdb1, as far as is known: it could not be asked"), "{limits}");
     restart_instance(&pom, "pomdb1").await;
-    stop(&pom);
-    let mut orders = track_orders(&pom);
-    let run = start_resume(&pom, "db1");
-    let outcome = drive(
-        &mut pom,
-        &mut orders,
-        &run,
-        async |_, _| no_op().await,
-        async |_, reason| panic!("unexpected halt: {reason}"),
-    )
-    .await;
-    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
+    stop_and_resume(&mut pom).await;
     assert!(!is_paused(&pom, "pomdb1"));
     assert_eq!(command::group(&pom.cluster, GROUP).expect("status")["limits"], serde_json::json!([]));
 }
@@ -244,16 +232,13 @@ async fn switchover_aborted_after_database_failover_rolls_back_fully() {
     // Remove the availability group listener. The run then blocks before Baton records the new primary, so the test can
     // abort it at that point.
     let mut listener = None;
-    let abort = async |pom: &mut AvayaPomLab, order: &FirstDispatchOfStep| {
-        match order.step.split('.').next() {
-            Some("2") if listener.is_none() => listener = exchange_listener(pom, None),
-            Some("5") => {
-                pom.cluster.json(&["abort", &run, "--reason", "a test"]).expect("aborted");
-                exchange_listener(pom, listener.take());
-            }
-            _ => {}
+    let abort = async |pom: &mut AvayaPomLab, order: &FirstDispatchOfStep| match order.step.split('.').next() {
+        Some("2") if listener.is_none() => listener = exchange_listener(pom, None),
+        Some("5") => {
+            pom.cluster.json(&["abort", &run, "--reason", "a test"]).expect("aborted");
+            exchange_listener(pom, listener.take());
         }
-        no_op().await;
+        _ => {}
     };
     let ended =
         try_to_drive(&mut pom, &mut orders, &run, abort, async |_, reason| panic!("unexpected halt: {reason}")).await;

@@ -9,7 +9,7 @@ use baton_lab::{
 use baton_test_kit::poll::poll_until;
 
 use crate::{
-    driver::{RUN_TIMEOUT, drive, no_op, pom, request_run, restart_instance, start_resume, stop, track_orders},
+    driver::{RUN_TIMEOUT, pom, request_run, restart_instance, stop, stop_and_resume},
     planned::switchover_changes_databases_only_after_all_pom_servers_stop,
 };
 
@@ -101,11 +101,6 @@ async fn resuming_replication_is_refused_while_avaya_pom_is_running() {
     })
     .expect("over");
 
-    stop(&pom);
-    let mut orders = track_orders(&pom);
-    let run = start_resume(&pom, "db1");
-    let outcome =
-        drive(&mut pom, &mut orders, &run, async |_, _| no_op().await, async |_, reason| panic!("{reason}")).await;
-    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
+    stop_and_resume(&mut pom).await;
     assert!(POM_SERVERS.iter().all(|server| pom.fleet.is_running(server.0, SERVICE)), "POM runs");
 }
