@@ -7,23 +7,22 @@ use baton_engine::{
 use baton_model::{
     ids::{Epoch, RunId, StepId},
     outcome::TaskOutcome::*,
-    plan::{PlanDisplayText, PlanStep, StepOperation, UnreachableHostPolicy},
+    plan::{PlanStep, UnreachableHostPolicy},
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, action_step, code, group, name, operator, step_with, transfer, undoable};
+use crate::fixture::*;
 
 fn member_status(fixture: &EngineFixture, member: &str) -> Option<MemberUnavailability> {
-    fixture.state.groups[&group()].standings.get(member).cloned()
+    fixture.group().standings.get(member).cloned()
 }
 
 #[test]
 fn undo_step_respects_parallel_limit_of_original_step() {
     let orders = |level| {
         let mut fixture = EngineFixture::at_level(level);
-        let mut step = undoable("1", &["h1", "h2"]);
-        step.parallel = Some(1);
-        let run = fixture.start(vec![vec![step], vec![action_step("2", &["h3"])]]);
+        let step = PlanStep { parallel: Some(1), ..undoable("1", &["h1", "h2"]) };
+        let run = fixture.start_steps([step, action_step("2", &["h3"])]);
         fixture.report(&run, "1@h1#1", Changed);
         fixture.report(&run, "1@h2#1", Changed);
         fixture.report(&run, "2@h3#1", Failed);
@@ -45,9 +44,8 @@ fn undo_step_respects_parallel_limit_of_original_step() {
 #[test]
 fn abort_undoes_nothing_on_host_that_never_received_its_task() {
     let mut fixture = EngineFixture::new();
-    let mut step = undoable("1", &["h1", "h2"]);
-    step.unreachable = UnreachableHostPolicy::Skip;
-    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h3"])]]);
+    let step = PlanStep { unreachable: UnreachableHostPolicy::Skip, ..undoable("1", &["h1", "h2"]) };
+    let run = fixture.start_steps([step, action_step("2", &["h3"])]);
     let task = fixture.task(&run, "1@h1#1");
     fixture.propose(LogCommand::SkipUnreachable { task, evidence: "no session".to_owned(), at_rest: false });
     let task = fixture.task(&run, "1@h2#1");
@@ -66,11 +64,11 @@ fn abort_undoes_nothing_on_host_that_never_received_its_task() {
 fn abort_before_role_transfer_marks_rejoined_standby_as_detached_again() {
     let after = |level| {
         let mut fixture = EngineFixture::at_level(level);
-        fixture.start(vec![vec![transfer("1", true)]]);
+        fixture.start_steps([transfer("1", true)]);
         let before = member_status(&fixture, "db1");
         assert!(matches!(before, Some(MemberUnavailability::Detached { .. })));
-        let back = step_with("1", StepOperation::Rejoin { member: name("db1") });
-        let run = fixture.start(vec![vec![back], vec![action_step("2", &["h1"])], vec![transfer("3", false)]]);
+        let back = rejoin_step("1", "db1");
+        let run = fixture.start_steps([back, action_step("2", &["h1"]), transfer("3", false)]);
         assert_eq!(member_status(&fixture, "db1"), None);
         fixture.report(&run, "2@h1#1", Failed);
         fixture.abort(&run);
@@ -85,12 +83,8 @@ fn abort_before_role_transfer_marks_rejoined_standby_as_detached_again() {
 fn abort_reattaches_standby_only_if_all_other_changes_were_undone() {
     let detached = |first: PlanStep| {
         let mut fixture = EngineFixture::new();
-        let because = PlanDisplayText { text: "paused".to_owned(), deferred: false };
-        let detach = step_with("2", StepOperation::Detach { member: name("db2"), because, maintenance: false });
-        let mut check = action_step("3", &["h3"]);
-        let StepOperation::Act { tasks } = &mut check.work else { panic!("an action") };
-        tasks[0].action = "service.running".to_owned();
-        let run = fixture.start(vec![vec![first], vec![detach], vec![check]]);
+        let check = acting("3", "h3", "service.running");
+        let run = fixture.start_steps([first, detach("2", "db2", "paused"), check]);
         fixture.report(&run, "1@h1#1", Changed);
         fixture.report(&run, "3@h3#1", Failed);
         fixture.abort(&run);
@@ -108,8 +102,7 @@ fn abort_reattaches_standby_only_if_all_other_changes_were_undone() {
 fn abort_lists_steps_that_it_could_not_undo() {
     let ends = |level, steps: [PlanStep; 2], outcome| {
         let mut fixture = EngineFixture::at_level(level);
-        let run =
-            fixture.start(steps.into_iter().map(|step| vec![step]).chain([vec![action_step("3", &["h3"])]]).collect());
+        let run = fixture.start_steps(steps.into_iter().chain([action_step("3", &["h3"])]));
         fixture.report(&run, "1@h1#1", Changed);
         fixture.report(&run, "2@h2#1", outcome);
         fixture.skip(&run, Some("2"), None);
@@ -135,11 +128,7 @@ fn abort_lists_steps_that_it_could_not_undo() {
 #[test]
 fn abort_after_role_transfer_lists_unfinished_steps() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![
-        vec![transfer("1", false)],
-        vec![action_step("2", &["h1"])],
-        vec![action_step("3", &["h2"])],
-    ]);
+    let run = fixture.start_steps([transfer("1", false), action_step("2", &["h1"]), action_step("3", &["h2"])]);
     fixture.report(&run, "2@h1#1", Failed);
     fixture.abort(&run);
     let why = fixture.halt_reason(&run);
@@ -153,9 +142,7 @@ fn unresolved_run(fixture: &EngineFixture) -> Option<RunId> {
 
 #[test]
 fn operator_or_later_successful_run_marks_aborted_run_as_resolved() {
-    let rearm = |fixture: &mut EngineFixture| {
-        fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm })
-    };
+    let rearm = |fixture: &mut EngineFixture| fixture.set_automatic(AutomaticFailoverAction::Rearm);
     let aborted = |steps: Vec<Vec<PlanStep>>, done: &str, failed: &str| {
         let mut fixture = EngineFixture::new();
         let run = fixture.start(steps);
@@ -187,7 +174,7 @@ fn operator_or_later_successful_run_marks_aborted_run_as_resolved() {
     let mut again = fixture.clone();
     again.start(vec![]);
     assert_eq!(unresolved_run(&again), None, "the same runbook, to the same member");
-    fixture.start(vec![vec![transfer("1", false)]]);
+    fixture.start_steps([transfer("1", false)]);
     assert_eq!(unresolved_run(&fixture), None);
     // Case 3: the abort undoes every change, so there is nothing to resolve.
     let (mut fixture, run) =
@@ -199,11 +186,11 @@ fn operator_or_later_successful_run_marks_aborted_run_as_resolved() {
 #[test]
 fn abort_before_role_transfer_undoes_steps_in_reverse_order() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![
-        vec![undoable("1", &["h1", "h2"])],
-        vec![undoable("2", &["h2"])],
-        vec![undoable("3", &["h3"])],
-        vec![transfer("4", false)],
+    let run = fixture.start_steps([
+        undoable("1", &["h1", "h2"]),
+        undoable("2", &["h2"]),
+        undoable("3", &["h3"]),
+        transfer("4", false),
     ]);
     fixture.report(&run, "1@h1#1", Changed);
     fixture.report(&run, "1@h2#1", Unchanged);
@@ -232,7 +219,7 @@ fn abort_before_role_transfer_undoes_steps_in_reverse_order() {
 #[test]
 fn failed_undo_halts_abort_until_operator_retries() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![action_step("2", &["h2"])]]);
+    let run = fixture.start_steps([undoable("1", &["h1"]), action_step("2", &["h2"])]);
     fixture.report(&run, "1@h1#1", Changed);
     fixture.report(&run, "2@h2#1", Failed);
     fixture.abort(&run);
@@ -248,11 +235,7 @@ fn failed_undo_halts_abort_until_operator_retries() {
 #[test]
 fn abandoned_undo_is_not_reported_as_rolled_back() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![
-        vec![undoable("1", &["h1"])],
-        vec![undoable("2", &["h2"])],
-        vec![action_step("3", &["h3"])],
-    ]);
+    let run = fixture.start_steps([undoable("1", &["h1"]), undoable("2", &["h2"]), action_step("3", &["h3"])]);
     fixture.report(&run, "1@h1#1", Changed);
     fixture.report(&run, "2@h2#1", Changed);
     fixture.report(&run, "3@h3#1", Failed);
@@ -270,7 +253,7 @@ fn abandoned_undo_is_not_reported_as_rolled_back() {
 #[test]
 fn undoing_skipped_task_cancels_it_if_it_may_still_run() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![action_step("2", &["h2"])]]);
+    let run = fixture.start_steps([undoable("1", &["h1"]), action_step("2", &["h2"])]);
     let first = fixture.due().orders.remove(0);
     assert!(!first.fences_older_orders());
     fixture.advance_clock(90);
@@ -288,7 +271,7 @@ fn undoing_skipped_task_cancels_it_if_it_may_still_run() {
 #[test]
 fn abort_undoes_failed_task_even_if_its_retry_changed_nothing() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![action_step("2", &["h2"])]]);
+    let run = fixture.start_steps([undoable("1", &["h1"]), action_step("2", &["h2"])]);
     fixture.report(&run, "1@h1#1", Failed);
     fixture.retry(&run, None, None);
     fixture.report(&run, "1@h1#2", Unchanged);
@@ -300,8 +283,7 @@ fn abort_undoes_failed_task_even_if_its_retry_changed_nothing() {
 #[test]
 fn abort_after_role_transfer_undoes_nothing() {
     let mut fixture = EngineFixture::new();
-    let run =
-        fixture.start(vec![vec![undoable("1", &["h1"])], vec![transfer("2", true)], vec![action_step("3", &["h3"])]]);
+    let run = fixture.start_steps([undoable("1", &["h1"]), transfer("2", true), action_step("3", &["h3"])]);
     fixture.report(&run, "1@h1#1", Changed);
     fixture.report(&run, "3@h3#1", Failed);
     fixture.abort(&run);
@@ -313,10 +295,8 @@ fn abort_after_role_transfer_undoes_nothing() {
 fn abort_reports_saved_evidence_as_a_change_only_below_level_8() {
     let leaves_changes = |level| {
         let mut fixture = EngineFixture::at_level(level);
-        let mut step = action_step("1", &["h1"]);
-        let StepOperation::Act { tasks } = &mut step.work else { panic!("an action step") };
-        tasks[0].action = "slony.evidence".to_owned();
-        let run = fixture.start(vec![vec![step], vec![action_step("2", &["h3"])]]);
+        let step = acting("1", "h1", "slony.evidence");
+        let run = fixture.start_steps([step, action_step("2", &["h3"])]);
         fixture.report(&run, "1@h1#1", Failed);
         fixture.retry(&run, None, None);
         fixture.report(&run, "1@h1#2", Unchanged);

@@ -9,12 +9,11 @@ use baton_engine::{
 };
 use baton_model::{
     audit::{AuditRecord, AuditTrailVerifier},
-    author::ChangeActor,
     outcome::TaskOutcome,
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, action_step, code, definition, group, name, transfer};
+use crate::fixture::*;
 use crate::golden::assert_golden;
 
 /// Returns the audit lines that a coordinator computes by replaying the whole log.
@@ -29,7 +28,7 @@ fn lines(fixture: &EngineFixture) -> Vec<AuditRecord> {
 #[test]
 fn operator_changes_and_role_transfers_form_verifiable_audit_trail() {
     let mut fixture = EngineFixture::at_level(5);
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]);
+    let run = fixture.start_steps([action_step("1", &["h1"]), transfer("2", false)]);
     fixture.report(&run, "1@h1#1", TaskOutcome::Changed);
     assert_eq!(code(&fixture.propose(LogCommand::RaiseGeneration { generation: 0 })), "BTN-0125");
     let lines = lines(&fixture);
@@ -50,7 +49,7 @@ fn operator_changes_and_role_transfers_form_verifiable_audit_trail() {
 fn automatic_drill_is_recorded_in_audit_trail() {
     let mut fixture = EngineFixture::new();
     let propose = |fixture: &mut EngineFixture, command: LogCommand| {
-        fixture.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, command);
+        fixture.propose_as_leader(command);
         fixture.state.index
     };
     let back = DrillFailback { runbook: name("move"), stay: TimeSpan::from_secs(60) };

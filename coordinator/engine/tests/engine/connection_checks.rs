@@ -8,13 +8,12 @@ use baton_engine::{
     state::run::StepStatus,
 };
 use baton_model::{
-    author::ChangeActor,
     ids::{RunId, StepId},
     outcome::TaskOutcome::*,
     plan::{PlanStep, StepFailurePolicy, StepOperation},
 };
 
-use crate::fixture::{EngineFixture, action_step, code, operator, step_with};
+use crate::fixture::*;
 
 pub fn probe(id: &str, from: u32, guard: Option<&str>) -> PlanStep {
     let endpoints = vec!["chat1:5041".to_owned(), "chat2:5041".to_owned()];
@@ -43,7 +42,7 @@ pub fn report(fixture: &mut EngineFixture, run: &RunId, step: &str, index: u64, 
     let (run, step) = (run.clone(), StepId(step.to_owned()));
     let checks = connection_checks(symbols);
     let command = LogCommand::ReportSightings { run, step, index, sightings: checks, coordinators: 3 };
-    fixture.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, command)
+    fixture.propose_as_leader(command)
 }
 
 fn due(fixture: &EngineFixture) -> PendingConnectionCheck {
@@ -59,7 +58,7 @@ fn verdict(fixture: &EngineFixture, run: &RunId) -> StepStatus {
 #[test]
 fn step_confirms_endpoints_unreachable_once_enough_coordinators_fail_to_connect() {
     let mut fixture = EngineFixture::at_level(1);
-    let run = fixture.start(vec![vec![probe("1", 2, None)], vec![action_step("2", &["h1"])]]);
+    let run = fixture.start_steps([probe("1", 2, None), action_step("2", &["h1"])]);
     let check = due(&fixture);
     assert_eq!((check.endpoints.len(), fixture.orders().as_str()), (2, ""));
     assert_eq!(report(&mut fixture, &run, "1", check.index, "-?-"), ProposalResult::Done);
@@ -81,7 +80,7 @@ fn step_confirms_endpoints_unreachable_once_enough_coordinators_fail_to_connect(
 #[test]
 fn unreachability_check_halts_run_when_a_connection_succeeds() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![probe("1", 2, Some("alive"))], vec![action_step("2", &["h1"])]]);
+    let run = fixture.start_steps([probe("1", 2, Some("alive")), action_step("2", &["h1"])]);
     let first = due(&fixture);
     report(&mut fixture, &run, "1", first.index, "--+");
     assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""));
@@ -117,10 +116,9 @@ fn unreachability_check_step_can_be_overridden() {
     let mut fixture = EngineFixture::new();
     let mut plan = fixture.plan(vec![vec![probe("1", 2, Some("alive"))]]);
     plan.overrides.insert("alive".to_owned(), "it is only half dead".to_owned());
-    let command = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    let ProposalResult::Started { run } = fixture.propose(command) else { panic!("not started") };
+    let run = started(fixture.try_start(plan));
     assert_eq!((fixture.phase(&run), fixture.due().probes.len()), ("succeeded", 0));
-    let run = fixture.start(vec![vec![probe("1", 4, None)]]);
+    let run = fixture.start_steps([probe("1", 4, None)]);
     let check = due(&fixture);
     report(&mut fixture, &run, "1", check.index, "---");
     assert!(fixture.halt_reason(&run).contains("the check requires 4 coordinators, but the cluster has 3"));
@@ -140,7 +138,7 @@ fn halted_or_aborted_run_ignores_pending_connection_check() {
     fixture.abort(&run);
     assert_eq!(report(&mut fixture, &run, "1", check.index, "---"), ProposalResult::Already);
     let large = "-".repeat(33);
-    let run = fixture.start(vec![vec![probe("1", 2, None)]]);
+    let run = fixture.start_steps([probe("1", 2, None)]);
     let check = due(&fixture);
     assert_eq!(code(&report(&mut fixture, &run, "1", check.index, &large)), "BTN-0120");
 }

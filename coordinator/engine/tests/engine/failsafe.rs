@@ -3,19 +3,18 @@
 use baton_engine::{
     command::{GroupDefinition, GroupLeaseSettings, LogCommand, ProposalResult},
     lease::lease_holders,
-    state::{FailsafeFence, Group, ReplicationRule},
+    state::{FailsafeFence, ReplicationRule},
 };
 use baton_model::{
     data_loss::TimestampedHostSample,
     group::Lease,
     ids::{HostName, RunId},
     outcome::TaskOutcome,
-    plan::{PlanStep, StepOperation},
     time::TimeSpan,
 };
 use serde_json::{Value, json};
 
-use crate::fixture::{EngineFixture, action_step, definition, group, name, step_with, transfer};
+use crate::fixture::*;
 
 const MEMBERS: [(&str, &str); 3] = [("db1", "h1"), ("db2", "h2"), ("db3", "h3")];
 
@@ -38,29 +37,20 @@ fn failsafe_definition(failsafe_mode: bool) -> GroupDefinition {
     }
 }
 
-fn define(fixture: &mut EngineFixture, definition: GroupDefinition) {
-    let result = fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
-    assert!(matches!(result, ProposalResult::Defined { .. }), "{result:?}");
-}
-
 fn failsafe_group() -> EngineFixture {
     let mut fixture = EngineFixture::new();
-    define(&mut fixture, failsafe_definition(true));
+    assert_eq!(code(&fixture.define(failsafe_definition(true))), "defined");
     fixture
-}
-
-fn state(fixture: &EngineFixture) -> &Group {
-    &fixture.state.groups[&group()]
 }
 
 /// The standbys without which the primary cannot extend its lease, or `None` if it cannot extend it at all.
 fn required(fixture: &EngineFixture) -> Option<String> {
-    let standbys = state(fixture).replication.failsafe.get(&name::<HostName>("h1"))?.required()?;
+    let standbys = fixture.group().replication.failsafe.get(&name::<HostName>("h1"))?.required()?;
     Some(standbys.iter().map(HostName::as_str).collect::<Vec<_>>().join(" "))
 }
 
 fn confirm(fixture: &mut EngineFixture, index: u64) {
-    let epoch = state(fixture).epoch;
+    let epoch = fixture.group().epoch;
     fixture.propose(LogCommand::RecordHolding { group: group(), host: name("h1"), epoch, index: Some(index) });
 }
 
@@ -73,27 +63,18 @@ fn declare_lost(fixture: &mut EngineFixture, member: &str) {
 }
 
 fn rejoin(fixture: &mut EngineFixture, member: &str) {
-    let mut plan = fixture.plan(vec![vec![step_with("1", StepOperation::Rejoin { member: name(member) })]]);
+    let mut plan = fixture.plan(vec![vec![rejoin_step("1", member)]]);
     plan.new = None;
-    let (digest, plan) = (plan.digest(), Box::new(plan));
-    let result = fixture.propose(LogCommand::StartRun { digest, plan, acceptance: None, cause: None });
-    assert!(matches!(result, ProposalResult::Started { .. }), "{result:?}");
+    started(fixture.try_start(plan));
     assert!(fixture.run_to_completion());
-}
-
-fn step_on_target(id: &str, action: &str) -> PlanStep {
-    let mut step = action_step(id, &["h2"]);
-    let StepOperation::Act { tasks } = &mut step.work else { panic!("action_step builds an action step") };
-    tasks[0].action = action.to_owned();
-    step
 }
 
 /// Starts a move to `db2` whose first step stops replication there, and reports that step.
 fn stop_target(fixture: &mut EngineFixture, is_final: bool) -> RunId {
     let stages = [
-        step_on_target("1", "replica.stop_replication"),
+        acting("1", "h2", "replica.stop_replication"),
         action_step("2", &["h3"]),
-        step_on_target("3", "pg.follow"),
+        acting("3", "h2", "pg.follow"),
         transfer("4", true),
     ];
     let run = fixture.start(stages.map(|step| vec![step]).into());
@@ -105,7 +86,7 @@ fn stop_target(fixture: &mut EngineFixture, is_final: bool) -> RunId {
 }
 
 fn fence(fixture: &EngineFixture, run: &RunId) -> FailsafeFence {
-    state(fixture).failsafe_fence(&name("h1"), Some(fixture.run(run)))
+    fixture.group().failsafe_fence(&name("h1"), Some(fixture.run(run)))
 }
 
 fn record_sample(fixture: &mut EngineFixture, host: &str, replica: Value) {
@@ -117,9 +98,9 @@ fn record_sample(fixture: &mut EngineFixture, host: &str, replica: Value) {
 #[test]
 fn group_without_failsafe_mode_has_no_failsafe_state() {
     let mut fixture = EngineFixture::new();
-    define(&mut fixture, failsafe_definition(false));
-    assert_eq!(state(&fixture).replication, Default::default());
-    assert_eq!(state(&fixture).failsafe_fence(&name("h1"), None), FailsafeFence::NotNeeded);
+    assert_eq!(code(&fixture.define(failsafe_definition(false))), "defined");
+    assert_eq!(fixture.group().replication, Default::default());
+    assert_eq!(fixture.group().failsafe_fence(&name("h1"), None), FailsafeFence::NotNeeded);
 }
 
 #[test]
@@ -153,22 +134,22 @@ fn disabled_failsafe_mode_applies_until_agent_confirms() {
     let without_section = GroupDefinition { replication: None, ..failsafe_definition(true) };
     for definition in [failsafe_definition(false), without_section] {
         let mut fixture = failsafe_group();
-        define(&mut fixture, definition);
+        assert_eq!(code(&fixture.define(definition)), "defined");
         assert_eq!(required(&fixture).as_deref(), Some("h2 h3"));
         confirm_latest(&mut fixture);
-        assert_eq!(state(&fixture).replication, Default::default());
+        assert_eq!(fixture.group().replication, Default::default());
     }
 }
 
 #[test]
 fn removed_lease_is_not_forgotten_while_agent_may_extend_it() {
     let mut fixture = failsafe_group();
-    define(&mut fixture, GroupDefinition { lease: None, ..failsafe_definition(false) });
-    let forget = LogCommand::ForgetLease { group: group(), defined: state(&fixture).defined };
+    assert_eq!(code(&fixture.define(GroupDefinition { lease: None, ..failsafe_definition(false) })), "defined");
+    let forget = LogCommand::ForgetLease { group: group(), defined: fixture.group().defined };
     assert_eq!(fixture.propose(forget.clone()), ProposalResult::Already);
     confirm_latest(&mut fixture);
     fixture.propose(forget);
-    assert_eq!(lease_holders(state(&fixture)).count(), 0);
+    assert_eq!(lease_holders(fixture.group()).count(), 0);
 }
 
 #[test]

@@ -6,18 +6,20 @@ use std::collections::BTreeMap;
 use baton_engine::{
     apply::{LogPosition, apply, is_redundant},
     codec,
-    command::{DefinitionSource, GroupDefinition, LogCommand, Proposal, ProposalResult, TaskSelector},
+    command::{
+        AutomaticFailoverAction, DefinitionSource, GroupDefinition, LogCommand, Proposal, ProposalResult, TaskSelector,
+    },
     due::{LeaderPendingWork, pending_work},
     level::FeatureLevel,
-    state::{ReplicatedState, Run, RunPhase},
+    state::{Group, ReplicatedState, Run, RunPhase},
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
     ids::{Epoch, GroupName, HostName, RunId, RunbookName, StepId, TaskId},
     outcome::{Fault, TaskOutcome, TaskReport},
     plan::{
-        ExecutionPlan, PlanStage, PlanStep, PlannedTask, RetryPolicy, RunbookKind, StepCondition, StepFailurePolicy,
-        StepOperation, UnreachableHostPolicy,
+        ExecutionPlan, PlanDisplayText, PlanStage, PlanStep, PlannedTask, RetryPolicy, RunbookKind, StepCondition,
+        StepFailurePolicy, StepOperation, UnreachableHostPolicy,
     },
     time::{Moment, TimeSpan},
 };
@@ -34,6 +36,10 @@ where
 }
 pub fn operator(who: &str) -> ChangeActor {
     ChangeActor::Operator(who.to_owned())
+}
+
+pub fn coordinator() -> ChangeActor {
+    ChangeActor::Coordinator("c1".to_owned())
 }
 
 pub fn definition(members: &[&str]) -> GroupDefinition {
@@ -68,6 +74,24 @@ pub fn undoable(id: &str, hosts: &[&str]) -> PlanStep {
     let StepOperation::Act { tasks } = &step.work else { panic!("action_step builds an action step") };
     step.undo = tasks.iter().map(|task| PlannedTask { action: "service.start".to_owned(), ..task.clone() }).collect();
     step
+}
+pub fn acting(id: &str, host: &str, action: &str) -> PlanStep {
+    with_action(action_step(id, &[host]), action, json!({ "name": id }))
+}
+pub fn with_action(mut step: PlanStep, action: &str, params: Value) -> PlanStep {
+    let StepOperation::Act { tasks } = &mut step.work else { panic!("not an action step") };
+    for task in tasks {
+        (task.action, task.params) = (action.to_owned(), params.clone());
+        task.deferred = params.to_string().contains("${");
+    }
+    step
+}
+pub fn detach(id: &str, member: &str, text: &str) -> PlanStep {
+    let because = PlanDisplayText { text: text.to_owned(), deferred: false };
+    step_with(id, StepOperation::Detach { member: name(member), because, maintenance: false })
+}
+pub fn rejoin_step(id: &str, member: &str) -> PlanStep {
+    step_with(id, StepOperation::Rejoin { member: name(member) })
 }
 pub fn transfer(id: &str, detach_old: bool) -> PlanStep {
     step_with(id, StepOperation::Transfer { detach_old, because: None })
@@ -113,11 +137,7 @@ impl EngineFixture {
     pub fn at_level(level: u32) -> Self {
         let now = Moment(1_700_000_000_000);
         let mut fixture = Self { state: ReplicatedState::default(), log: Vec::new(), now, violations: Vec::new() };
-        let result = fixture.propose(LogCommand::DefineGroup {
-            group: group(),
-            definition: definition(&["db1", "db2"]),
-            as_before: None,
-        });
+        let result = fixture.define(definition(&["db1", "db2"]));
         assert_eq!(result, ProposalResult::Defined { revision: 1 });
         if level > FeatureLevel::FIRST.0 {
             fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(level) });
@@ -126,6 +146,9 @@ impl EngineFixture {
     }
     pub fn propose(&mut self, command: LogCommand) -> ProposalResult {
         self.propose_as(operator("anna"), "because", None, command)
+    }
+    pub fn propose_as_leader(&mut self, command: LogCommand) -> ProposalResult {
+        self.propose_as(coordinator(), "", None, command)
     }
     pub fn propose_as(
         &mut self,
@@ -186,16 +209,30 @@ impl EngineFixture {
         }
     }
     pub fn start(&mut self, stages: Vec<Vec<PlanStep>>) -> RunId {
-        let plan = self.plan(stages);
-        match self.propose(LogCommand::StartRun {
-            digest: plan.digest(),
-            plan: Box::new(plan),
-            acceptance: None,
-            cause: None,
-        }) {
-            ProposalResult::Started { run } => run,
-            other => panic!("not started: {other:?}"),
-        }
+        started(self.try_start(self.plan(stages)))
+    }
+    /// Starts a run with one step in each stage.
+    pub fn start_steps(&mut self, steps: impl IntoIterator<Item = PlanStep>) -> RunId {
+        self.start(steps.into_iter().map(|step| vec![step]).collect())
+    }
+    pub fn try_start(&mut self, plan: ExecutionPlan) -> ProposalResult {
+        let digest = plan.digest();
+        self.propose(LogCommand::StartRun { digest, plan: Box::new(plan), acceptance: None, cause: None })
+    }
+    pub fn define(&mut self, definition: GroupDefinition) -> ProposalResult {
+        self.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None })
+    }
+    /// Applies a changed copy of the group's definition, which must be accepted.
+    pub fn redefine(&mut self, change: impl FnOnce(&mut GroupDefinition)) {
+        let mut definition = GroupDefinition::clone(&self.group().definition);
+        change(&mut definition);
+        assert_eq!(code(&self.define(definition)), "defined");
+    }
+    pub fn set_automatic(&mut self, word: AutomaticFailoverAction) -> ProposalResult {
+        self.propose(LogCommand::SetAutomatic { group: group(), word })
+    }
+    pub fn group(&self) -> &Group {
+        &self.state.groups[&group()]
     }
     pub fn run(&self, id: &RunId) -> &Run {
         &self.state.runs[id]
@@ -262,8 +299,7 @@ impl EngineFixture {
     pub fn open_window(&mut self, run: &RunId, stage: usize, off: &[i64]) -> ProposalResult {
         let clock = |off: &i64| Moment(self.now.0.saturating_add_signed(off * 1000));
         let clocks = off.iter().enumerate().map(|(n, off)| (format!("c{}", n + 1), clock(off))).collect();
-        let who = ChangeActor::Coordinator("c1".to_owned());
-        self.propose_as(who, "", None, LogCommand::OpenWindow { run: run.clone(), stage, clocks, coordinators: 3 })
+        self.propose_as_leader(LogCommand::OpenWindow { run: run.clone(), stage, clocks, coordinators: 3 })
     }
     pub fn advance_clock(&mut self, seconds: u64) {
         self.now = self.now.plus(TimeSpan::from_secs(seconds));
@@ -330,6 +366,18 @@ impl EngineFixture {
             other => panic!("{run} is {}", other.as_str()),
         }
     }
+}
+
+#[track_caller]
+pub fn started(result: ProposalResult) -> RunId {
+    let ProposalResult::Started { run } = result else { panic!("not started: {result:?}") };
+    run
+}
+
+#[track_caller]
+pub fn refusal(result: ProposalResult) -> Fault {
+    let ProposalResult::Refused { fault } = result else { panic!("not refused: {result:?}") };
+    fault
 }
 
 pub fn code(result: &ProposalResult) -> &str {

@@ -12,7 +12,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, code, name, operator, transfer};
+use crate::fixture::*;
 use crate::golden::assert_golden;
 
 fn proposal(fixture: &EngineFixture, level: FeatureLevel) -> Proposal {
@@ -71,9 +71,7 @@ fn builtin_adopt_runbook_requires_feature_level_4() {
         let mut fixture = EngineFixture::at_level(level);
         let mut plan = fixture.plan(vec![vec![transfer("1", false)]]);
         (plan.runbook, plan.runbook_digest) = (name(runbook), Digest::of_bytes(b"of no file"));
-        let digest = plan.digest();
-        let start = LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None };
-        let answer = code(&fixture.propose(start)).to_owned();
+        let answer = code(&fixture.try_start(plan)).to_owned();
         (answer, fixture.primary().0)
     };
     let refused = ("BTN-0102".to_owned(), "db1".to_owned());

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 
 use baton_engine::{
     apply::{LogPosition, apply},
-    command::{LogCommand, Proposal, ProposalResult},
+    command::{LogCommand, Proposal},
     due::pending_work_except,
 };
 use baton_model::{
@@ -16,7 +16,7 @@ use baton_model::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::fixture::{EngineFixture, action_step};
+use crate::fixture::*;
 
 #[test]
 fn step_on_thousand_hosts_completes_without_cloning_plan() {
@@ -35,8 +35,7 @@ fn step_on_thousand_hosts_completes_without_cloning_plan() {
     let mut plan = fixture.plan(vec![vec![step], vec![next]]);
     let names: Map<String, Value> = hosts.iter().map(|host| (host.clone(), json!({ "name": host }))).collect();
     plan.scope.insert("hosts".to_owned(), names.into());
-    let command = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    let ProposalResult::Started { run } = fixture.propose(command) else { panic!("not started") };
+    let run = started(fixture.try_start(plan));
     let plan = Arc::clone(&fixture.run(&run).plan);
     let began = Instant::now();
     let mut sent = std::collections::HashMap::new();

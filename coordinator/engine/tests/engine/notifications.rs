@@ -8,20 +8,17 @@ use baton_engine::{
     state::notifications::OPEN_ALERTS_MAX,
 };
 use baton_model::{
-    author::{ChangeActor, ChangeAuthor},
+    author::ChangeAuthor,
     ids::ChannelName,
     notifications::{NotificationChannel, NotificationSeverity},
     outcome::TaskOutcome,
+    plan::PlanStep,
     time::TimeSpan,
 };
 use baton_status::alert::Alert;
 use serde_json::{Value, json};
 
-use crate::{
-    fixture::{EngineFixture, action_step, group, name, operator, transfer},
-    golden::assert_golden,
-    windows::window,
-};
+use crate::{fixture::*, golden::assert_golden, windows::window};
 
 fn source() -> DefinitionSource {
     DefinitionSource { path: "notices.yaml".to_owned(), text: "notices: shop".to_owned() }
@@ -42,6 +39,10 @@ fn channel(more: Value) -> NotificationChannel {
     serde_json::from_value(channel).expect("a channel")
 }
 
+fn with_pager(settings: Value) -> (EngineFixture, AlertTracker, NotificationChannel) {
+    (fixture_with_notification_file(), AlertTracker::default(), channel(settings))
+}
+
 fn alert(key: &str, severity: &str) -> Alert {
     serde_json::from_value(json!({ "key": key, "grade": severity, "group": "pom", "says": format!("{key} is so") }))
         .expect("a valid alert")
@@ -53,7 +54,14 @@ fn check_alerts(fixture: &mut EngineFixture, tracker: &mut AlertTracker, alerts:
     let open_alerts = fixture.state.notices.as_ref().expect("a notification file is applied").noted.clone();
     let changes = tracker.update(alerts, &open_alerts, fixture.now);
     let note = LogCommand::NoteMatters { begun: changes.raised, ended: changes.resolved, forgotten: Vec::new() };
-    fixture.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, note);
+    fixture.propose_as_leader(note);
+}
+
+/// Observes `alerts` now, and again after `seconds`.
+fn observe_for(fixture: &mut EngineFixture, tracker: &mut AlertTracker, alerts: &[Alert], seconds: u64) {
+    check_alerts(fixture, tracker, alerts);
+    fixture.advance_clock(seconds);
+    check_alerts(fixture, tracker, alerts);
 }
 
 fn pending(fixture: &EngineFixture, channel: &NotificationChannel) -> Vec<PendingNotification> {
@@ -80,7 +88,7 @@ fn deliver(fixture: &mut EngineFixture, channel: &NotificationChannel) -> String
 fn notification_names_the_run_of_its_stored_alert() {
     let mut fixture = EngineFixture::new();
     fixture.propose(LogCommand::DefineNotices { source: source(), events: true });
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"])]);
 
     let event = pending(&fixture, &channel(json!({ "from": "info" }))).remove(0).notification;
     assert_eq!(event.command.as_deref(), Some("baton show pom-1"), "released versions have stored this text");
@@ -89,8 +97,7 @@ fn notification_names_the_run_of_its_stored_alert() {
 
 #[test]
 fn persistent_alert_is_notified_once_after_debounce() {
-    let (mut fixture, mut tracker, pager) =
-        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) = with_pager(json!({}));
     let down = [alert("pom/serving/db", "critical")];
     check_alerts(&mut fixture, &mut tracker, &down);
     assert_eq!(summarize(&pending(&fixture, &pager)), "", "a brief outage is not notified");
@@ -127,8 +134,7 @@ fn persistent_alert_is_notified_once_after_debounce() {
 /// was sent.
 #[test]
 fn flapping_alert_is_notified_after_enough_cumulative_time() {
-    let (mut fixture, mut tracker, pager) =
-        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) = with_pager(json!({}));
     let down = [alert("pom/serving/db", "critical")];
     for (seconds, is_down, expected) in [
         (0, true, ""),
@@ -146,12 +152,9 @@ fn flapping_alert_is_notified_after_enough_cumulative_time() {
 
 #[test]
 fn new_leader_resends_unconfirmed_notification_with_same_id() {
-    let (mut fixture, mut tracker, pager) =
-        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) = with_pager(json!({}));
     let down = [alert("pom/serving/db", "critical")];
-    check_alerts(&mut fixture, &mut tracker, &down);
-    fixture.advance_clock(30);
-    check_alerts(&mut fixture, &mut tracker, &down);
+    observe_for(&mut fixture, &mut tracker, &down, 30);
     let sent = pending(&fixture, &pager);
     // The new leader sees the alert for the first time, with slightly different text.
     let (mut next, mut seen) = (AlertTracker::default(), down.clone());
@@ -177,9 +180,7 @@ fn new_leader_resends_unconfirmed_notification_with_same_id() {
         ended: Vec::new(),
         forgotten: vec![down[0].key.clone()],
     });
-    check_alerts(&mut fixture, &mut next, &down);
-    fixture.advance_clock(30);
-    check_alerts(&mut fixture, &mut next, &down);
+    observe_for(&mut fixture, &mut next, &down, 30);
     let again = pending(&fixture, &pager);
     assert_eq!(summarize(&again), "pom/serving/db open 1");
     assert_ne!(again[0].notification.id(), sent[0].notification.id());
@@ -187,24 +188,16 @@ fn new_leader_resends_unconfirmed_notification_with_same_id() {
 
 #[test]
 fn critical_alert_notification_repeats_until_operator_acts() {
-    let (mut fixture, mut tracker, pager) =
-        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) = with_pager(json!({}));
     let alerts = [alert("pom/serving/db", "critical"), alert("pom/member/db2", "warning")];
-    check_alerts(&mut fixture, &mut tracker, &alerts);
-    fixture.advance_clock(60);
-    check_alerts(&mut fixture, &mut tracker, &alerts);
+    observe_for(&mut fixture, &mut tracker, &alerts, 60);
     assert_eq!(deliver(&mut fixture, &pager), "pom/serving/db open 1, pom/member/db2 open 1");
     fixture.advance_clock(15 * 60 - 1);
     assert_eq!(deliver(&mut fixture, &pager), "");
     fixture.advance_clock(1);
     assert_eq!(deliver(&mut fixture, &pager), "pom/serving/db open 2");
     fixture.advance_clock(15 * 60);
-    fixture.propose_as(
-        operator("ana"),
-        "I look",
-        None,
-        LogCommand::SetAutomatic { group: group(), word: baton_engine::command::AutomaticFailoverAction::Pause },
-    );
+    fixture.set_automatic(baton_engine::command::AutomaticFailoverAction::Pause);
     assert_eq!(deliver(&mut fixture, &pager), "", "an operator is handling it");
     // An alert whose severity increases is notified immediately.
     check_alerts(
@@ -217,12 +210,9 @@ fn critical_alert_notification_repeats_until_operator_acts() {
 
 #[test]
 fn certificate_expiry_alert_repeats_daily() {
-    let (mut fixture, mut tracker, pager) =
-        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) = with_pager(json!({}));
     let ends = [alert("pom/certificates", "critical")];
-    check_alerts(&mut fixture, &mut tracker, &ends);
-    fixture.advance_clock(60);
-    check_alerts(&mut fixture, &mut tracker, &ends);
+    observe_for(&mut fixture, &mut tracker, &ends, 60);
     assert_eq!(deliver(&mut fixture, &pager), "pom/certificates open 1");
     fixture.advance_clock(86_400 - 1);
     assert_eq!(deliver(&mut fixture, &pager), "");
@@ -235,9 +225,7 @@ fn channel_receives_only_notifications_allowed_by_filters_and_quiet_hours() {
     let (mut fixture, mut tracker) = (fixture_with_notification_file(), AlertTracker::default());
     let alerts =
         [alert("pom/serving/db", "critical"), alert("pom/member/db2", "warning"), alert("notices/pager", "warning")];
-    check_alerts(&mut fixture, &mut tracker, &alerts);
-    fixture.advance_clock(120);
-    check_alerts(&mut fixture, &mut tracker, &alerts);
+    observe_for(&mut fixture, &mut tracker, &alerts, 120);
     let all = "pom/serving/db open 1, pom/member/db2 open 1";
     let critical = "pom/serving/db open 1";
     // The fixture's clock now reads 2023-11-14 22:15 UTC, which is inside quiet hours that start at 22:00.
@@ -261,11 +249,8 @@ fn channel_receives_only_notifications_allowed_by_filters_and_quiet_hours() {
     check_alerts(&mut fixture, &mut tracker, &alerts[..1]);
     assert_eq!(deliver(&mut fixture, &night), "");
     fixture.advance_clock(9 * 3600);
-    assert!(
-        summarize(&pending(&fixture, &night)).ends_with("pom/member/db2 ended 1"),
-        "{}",
-        summarize(&pending(&fixture, &night))
-    );
+    let queued = summarize(&pending(&fixture, &night));
+    assert!(queued.ends_with("pom/member/db2 ended 1"), "{queued}");
 }
 
 #[test]
@@ -273,10 +258,9 @@ fn run_events_are_delivered_once_to_subscribed_channels_only() {
     let events = |wanted: bool| {
         let mut fixture = EngineFixture::new();
         fixture.propose(LogCommand::DefineNotices { source: source(), events: wanted });
-        fixture.start(vec![vec![transfer("1", false)]]);
-        let mut step = action_step("1", &["h1"]);
-        step.window = Some(window("night", &[(0, 60)]));
-        let run = fixture.start(vec![vec![step]]);
+        fixture.start_steps([transfer("1", false)]);
+        let step = PlanStep { window: Some(window("night", &[(0, 60)])), ..action_step("1", &["h1"]) };
+        let run = fixture.start_steps([step]);
         fixture.propose(LogCommand::OverrideGuard { run: run.clone(), guard: "window".to_owned() });
         fixture.report(&run, "1@h1#1", TaskOutcome::Failed);
         fixture.abort(&run);
@@ -315,8 +299,7 @@ fn run_events_are_delivered_once_to_subscribed_channels_only() {
 /// then dropped.
 #[test]
 fn low_severity_alerts_leave_capacity_for_critical_alerts() {
-    let (mut fixture, mut tracker, pager) =
-        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({ "from": "critical" })));
+    let (mut fixture, mut tracker, pager) = with_pager(json!({ "from": "critical" }));
     let since = fixture.now;
     for severity in [NotificationSeverity::Info, NotificationSeverity::Warning] {
         let note = |number: usize| RaisedAlert {
@@ -331,9 +314,7 @@ fn low_severity_alerts_leave_capacity_for_critical_alerts() {
         fixture.propose(LogCommand::NoteMatters { begun, ended: Vec::new(), forgotten: Vec::new() });
     }
     let down = [alert("pom/serving/db", "critical")];
-    check_alerts(&mut fixture, &mut tracker, &down);
-    fixture.advance_clock(30);
-    check_alerts(&mut fixture, &mut tracker, &down);
+    observe_for(&mut fixture, &mut tracker, &down, 30);
     assert_eq!(summarize(&pending(&fixture, &pager)), "pom/serving/db open 1");
 }
 

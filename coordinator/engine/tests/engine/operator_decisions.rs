@@ -10,11 +10,11 @@ use baton_engine::{
 use baton_model::{
     ids::{RunId, StepId},
     outcome::TaskOutcome::*,
-    plan::{RetryPolicy, StepCondition, StepFailurePolicy, StepOperation},
+    plan::{PlanStep, RetryPolicy, StepCondition, StepFailurePolicy, StepOperation},
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, action_step, code, group, name, operator, step_with};
+use crate::fixture::*;
 
 fn blocked_steps(fixture: &EngineFixture, run: &RunId) -> Vec<String> {
     let describe = |blocker: RunBlocker| {
@@ -50,7 +50,7 @@ fn skip_requires_step_name_when_several_steps_block_run() {
 #[test]
 fn refused_command_on_halted_run_names_its_remedy() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![action_step("2", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"]), action_step("2", &["h1"])]);
     fixture.report(&run, "1@h1#1", Failed);
 
     let resume = LogCommand::ResumeRun { run: run.clone() };
@@ -67,7 +67,7 @@ fn refused_command_on_halted_run_names_its_remedy() {
 #[test]
 fn succeeded_run_cannot_be_retried() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"])]);
     fixture.report(&run, "1@h1#1", Changed);
 
     let result = fixture.retry(&run, None, None);
@@ -91,9 +91,9 @@ fn skip_command_does_not_skip_task_that_will_retry_automatically() {
 fn operator_retry_resets_count_of_automatic_retry_attempts() {
     let attempts = |level| {
         let mut fixture = EngineFixture::at_level(level);
-        let mut step = action_step("1", &["h1"]);
-        step.retry = RetryPolicy { attempts: 2, delay: TimeSpan::from_secs(5) };
-        let run = fixture.start(vec![vec![step]]);
+        let step =
+            PlanStep { retry: RetryPolicy { attempts: 2, delay: TimeSpan::from_secs(5) }, ..action_step("1", &["h1"]) };
+        let run = fixture.start_steps([step]);
         for number in 1..10 {
             fixture.advance_clock(5);
             if number == 3 {
@@ -111,7 +111,7 @@ fn operator_retry_resets_count_of_automatic_retry_attempts() {
 #[test]
 fn skipping_host_cancels_its_queued_retry() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1", "h2"])]);
     fixture.report(&run, "1@h1#1", Failed);
     fixture.report(&run, "1@h2#1", Failed);
     assert_eq!(fixture.retry(&run, Some("1"), Some("h1")), ProposalResult::Done);
@@ -127,7 +127,7 @@ fn skipping_host_cancels_its_queued_retry() {
 #[test]
 fn late_success_report_unblocks_halted_run() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"])]);
     fixture.report(&run, "1@h1#1", Unknown);
     assert_eq!(blocked_steps(&fixture, &run), [r#"1 ["h1"]"#]);
     fixture.report(&run, "1@h1#1", Changed);
@@ -144,7 +144,7 @@ fn attempt_to_skip_approval_is_detected_even_if_step_is_unnamed() {
     let mut fixture = EngineFixture::new();
     let mut approval = step_with("1", StepOperation::Approval { text: "The database may be erased".to_owned() });
     approval.condition = StepCondition::Deferred("found.size > 5".to_owned());
-    let run = fixture.start(vec![vec![approval], vec![action_step("2", &["h1"])]]);
+    let run = fixture.start_steps([approval, action_step("2", &["h1"])]);
     assert_eq!(fixture.phase(&run), "halted");
     let skips = |step: Option<&str>| {
         let target = TaskSelector { step: step.map(|step| StepId(step.to_owned())), host: None };
@@ -164,7 +164,7 @@ fn repeated_operator_command_is_recorded_only_if_reason_differs() {
             assert_eq!(fixture.propose_as(operator("ana"), why, None, command), ProposalResult::Already);
         }
     }
-    let state = &fixture.state.groups[&group()];
+    let state = fixture.group();
     assert_eq!(state.automatic.paused.as_ref().map(|paused| paused.why.as_str()), Some("two"));
     assert!(matches!(&state.standings["db2"], MemberUnavailability::Lost { why, .. } if why == "two"));
     let record: Vec<&str> = state.record.iter().map(|line| line.author.why.as_str()).collect();

@@ -12,7 +12,7 @@ use baton_model::{
 
 use crate::{
     fixture::*,
-    repairs::{coordinator, repair_command, started, with_repairs},
+    repairs::{repair_command, with_repairs},
 };
 
 fn of(sequence: &str, id: &str, hosts: &[&str]) -> Vec<PlanStep> {
@@ -27,8 +27,7 @@ fn move_with_failed_dns(has_repairs: bool) -> (EngineFixture, RunId) {
 fn move_with_failed_dns_at(level: u32, has_repairs: bool) -> (EngineFixture, RunId) {
     let mut fixture = EngineFixture::at_level(level);
     if has_repairs {
-        let definition = with_repairs(definition(&["db1", "db2"]));
-        fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+        fixture.define(with_repairs(definition(&["db1", "db2"])));
     }
     let run = fixture.start(vec![
         vec![transfer("1", false)],
@@ -50,16 +49,16 @@ fn move_with_failed_dns_at(level: u32, has_repairs: bool) -> (EngineFixture, Run
 }
 
 pub fn owed(fixture: &EngineFixture) -> String {
-    let stages = fixture.state.groups[&group()].owed.iter().flat_map(|owed| &owed.stages);
+    let stages = fixture.group().owed.iter().flat_map(|owed| &owed.stages);
     let steps = stages.flat_map(|stage| &stage.steps);
     let tasks = steps.flat_map(|step| step.tasks().iter().map(|task| format!("{}@{}", step.id, task.host)));
     tasks.collect::<Vec<_>>().join(" ")
 }
 
 fn start_catch_up(fixture: &mut EngineFixture) -> RunId {
-    let stages = fixture.state.groups[&group()].retriable_steps().expect("steps are owed").stages;
+    let stages = fixture.group().retriable_steps().expect("steps are owed").stages;
     let plan = ExecutionPlan { runbook: name("catch-up"), new: None, stages, ..fixture.plan(Vec::new()) };
-    started(fixture.propose_as(coordinator(), "", None, repair_command(plan, "catch-up", "db2")))
+    started(fixture.propose_as_leader(repair_command(plan, "catch-up", "db2")))
 }
 
 #[test]
@@ -96,13 +95,11 @@ fn repair_retries_owed_steps_every_ten_seconds_until_they_succeed() {
 fn failed_archiving_is_owed_although_its_run_succeeds() {
     for (level, expected) in [(8, ""), (9, "2@h2")] {
         let mut fixture = EngineFixture::at_level(level);
-        let definition = with_repairs(definition(&["db1", "db2"]));
-        fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
-        let mut archive = PlanStep { on_failure: StepFailurePolicy::Continue, ..action_step("2", &["h2"]) };
-        let StepOperation::Act { tasks } = &mut archive.work else { panic!("an action step") };
-        (tasks[0].action, tasks[0].params) = ("pg.archive".to_owned(), serde_json::json!({ "server": "15/main" }));
+        fixture.define(with_repairs(definition(&["db1", "db2"])));
+        let archive = with_action(action_step("2", &["h2"]), "pg.archive", serde_json::json!({ "server": "15/main" }));
+        let archive = PlanStep { on_failure: StepFailurePolicy::Continue, ..archive };
 
-        let run = fixture.start(vec![vec![transfer("1", false)], vec![archive]]);
+        let run = fixture.start_steps([transfer("1", false), archive]);
         fixture.report(&run, "2@h2#1", Failed);
         assert_eq!((fixture.phase(&run), owed(&fixture).as_str()), ("succeeded", expected));
 
@@ -118,11 +115,7 @@ fn failed_archiving_is_owed_although_its_run_succeeds() {
 #[test]
 fn abort_after_transfer_leaves_unreached_steps_owed() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![
-        vec![transfer("1", false)],
-        vec![action_step("2", &["h2"])],
-        vec![action_step("3", &["h3"])],
-    ]);
+    let run = fixture.start_steps([transfer("1", false), action_step("2", &["h2"]), action_step("3", &["h3"])]);
     fixture.report(&run, "2@h2#1", Failed);
     fixture.abort(&run);
     assert_eq!(owed(&fixture), "2@h2 3@h3");
@@ -131,7 +124,7 @@ fn abort_after_transfer_leaves_unreached_steps_owed() {
 #[test]
 fn skip_waives_owed_steps_but_routine_rearm_does_not() {
     let (mut fixture, run) = move_with_failed_dns(true);
-    fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm });
+    fixture.set_automatic(AutomaticFailoverAction::Rearm);
     assert_eq!(code(&fixture.skip(&run, Some("4"), None)), "BTN-0119");
     assert_eq!(owed(&fixture), "2@h2 3@h2");
     fixture.skip(&run, Some("2"), None);
@@ -178,7 +171,7 @@ fn repair_performs_owed_steps_that_no_confirmation_guards() {
     ]);
     fixture.report(&run, "2@h2#1", Failed);
     fixture.abort(&run);
-    let retriable = fixture.state.groups[&group()].retriable_steps().expect("steps");
+    let retriable = fixture.group().retriable_steps().expect("steps");
     assert_eq!(Vec::from_iter(retriable.stages.iter().map(|stage| stage.steps[0].id.0.as_str())), ["2", "5"]);
 }
 
@@ -216,8 +209,7 @@ fn retry_of_owed_steps_needs_level_and_known_step() {
 fn retry_refuses_owed_step_that_overwrites_data() {
     let mut fixture = EngineFixture::new();
     let overwrite = Some(DataOverwriteDeclaration { saved_to: None });
-    let run =
-        fixture.start(vec![vec![transfer("1", false)], vec![PlanStep { overwrite, ..action_step("2", &["h2"]) }]]);
+    let run = fixture.start_steps([transfer("1", false), PlanStep { overwrite, ..action_step("2", &["h2"]) }]);
     fixture.report(&run, "2@h2#1", Failed);
     fixture.abort(&run);
     assert_eq!(code(&fixture.retry(&run, None, None)), btn::LOSS_NOT_ACCEPTED);
@@ -226,8 +218,7 @@ fn retry_refuses_owed_step_that_overwrites_data() {
 #[test]
 fn owed_approval_keeps_its_author_across_repair_and_retry() {
     let mut fixture = EngineFixture::new();
-    let definition = with_repairs(definition(&["db1", "db2"]));
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    fixture.define(with_repairs(definition(&["db1", "db2"])));
     let approval = step_with("3", StepOperation::Approval { text: String::new() });
     let steps = vec![
         vec![transfer("1", false)],
@@ -250,7 +241,7 @@ fn owed_approval_keeps_its_author_across_repair_and_retry() {
 }
 
 fn retriable(fixture: &EngineFixture) -> Vec<String> {
-    let retriable = fixture.state.groups[&group()].retriable_steps();
+    let retriable = fixture.group().retriable_steps();
     retriable.iter().flat_map(|own| own.steps()).map(|step| step.id.to_string()).collect()
 }
 
@@ -258,8 +249,7 @@ fn retriable(fixture: &EngineFixture) -> Vec<String> {
 fn step_with_unknown_outcome_is_retried_only_if_repeatable() {
     for (is_repeatable, expected) in [(true, vec!["2"]), (false, vec![])] {
         let mut fixture = EngineFixture::new();
-        let definition = with_repairs(definition(&["db1", "db2"]));
-        fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+        fixture.define(with_repairs(definition(&["db1", "db2"])));
         let mut hook = of("hook", "2", &["h2"]);
         if let StepOperation::Act { tasks } = &mut hook[0].work {
             tasks[0].action = "exec.run".to_owned();
@@ -286,10 +276,9 @@ fn aborted_step_holds_back_only_its_own_sequence() {
 }
 
 fn start_operators_catch_up(fixture: &mut EngineFixture) -> RunId {
-    let stages = fixture.state.groups[&group()].owed.as_ref().expect("steps are owed").stages.clone();
+    let stages = fixture.group().owed.as_ref().expect("steps are owed").stages.clone();
     let plan = ExecutionPlan { runbook: name("catch-up"), new: None, stages, ..fixture.plan(Vec::new()) };
-    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    started(fixture.propose(start))
+    started(fixture.try_start(plan))
 }
 
 #[test]

@@ -7,10 +7,7 @@ use baton_model::{
     plan::PlanStep,
 };
 
-use crate::{
-    fixture::{EngineFixture, code, undoable},
-    windows::window,
-};
+use crate::{fixture::*, windows::window};
 
 fn start() -> (EngineFixture, RunId) {
     let mut fixture = EngineFixture::new();
@@ -75,7 +72,7 @@ fn abort_rolls_back_paused_run() {
 fn window_that_passes_during_pause_starts_no_step() {
     let mut fixture = EngineFixture::new();
     let step = PlanStep { window: Some(window("night", &[(100, 200), (900, 1_000)])), ..undoable("1", &["h1"]) };
-    let run = fixture.start(vec![vec![step]]);
+    let run = fixture.start_steps([step]);
     pause(&mut fixture, &run, None);
     fixture.advance_clock(150);
     fixture.open_window(&run, 0, &[0, 0, 0]);

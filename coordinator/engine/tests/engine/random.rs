@@ -23,8 +23,8 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use crate::connection_checks::{probe, report};
-use crate::fixture::{EngineFixture, action_step, definition, group, name, operator, step_with, transfer, undoable};
-use crate::repairs::{coordinator, repair_command, with_repairs};
+use crate::fixture::*;
+use crate::repairs::{repair_command, with_repairs};
 use crate::windows::window;
 
 #[derive(Debug, Clone)]
@@ -161,14 +161,8 @@ fn step(id: &str, spec: &RandomStepSpec, alone: bool) -> PlanStep {
         10 | 11 => {
             let text = if spec.register { "paused: ${found}" } else { "paused" }.to_owned();
             let because = PlanDisplayText { text, deferred: spec.register };
-            step_with(
-                id,
-                StepOperation::Detach {
-                    member: name(if spec.skips { "db1" } else { "db2" }),
-                    because,
-                    maintenance: false,
-                },
-            )
+            let member = name(if spec.skips { "db1" } else { "db2" });
+            step_with(id, StepOperation::Detach { member, because, maintenance: false })
         }
         4..7 => undoable(id, &hosts),
         _ => action_step(id, &hosts),
@@ -254,12 +248,7 @@ fn apply_operation(fixture: &mut EngineFixture, operation_kind: &RandomEngineOpe
         RandomEngineOperation::Start(specs) => {
             if fixture.state.groups.contains_key(&group()) {
                 let plan = fixture.plan(stages(specs));
-                fixture.propose(LogCommand::StartRun {
-                    digest: plan.digest(),
-                    plan: Box::new(plan),
-                    acceptance: None,
-                    cause: None,
-                });
+                fixture.try_start(plan);
             }
         }
         RandomEngineOperation::Report { pick, outcome, stale } => {
@@ -267,12 +256,8 @@ fn apply_operation(fixture: &mut EngineFixture, operation_kind: &RandomEngineOpe
             let outcome = outcomes.get(usize::from(*outcome)).copied().unwrap_or(TaskOutcome::Changed);
             let data = [json!(7), json!({ "deep": 0.1 + 0.2 }), Value::Null][usize::from(*pick) % 3].clone();
             let report = Box::new(fixture.build_report(outcome, data));
-            fixture.propose_as(
-                ChangeActor::Agent(task.host.clone()),
-                "",
-                None,
-                LogCommand::ReportTask { task, report },
-            );
+            let agent = ChangeActor::Agent(task.host.clone());
+            fixture.propose_as(agent, "", None, LogCommand::ReportTask { task, report });
         }
         RandomEngineOperation::Acknowledge { pick, short } => {
             let raises = fixture.due().fences;
@@ -331,11 +316,7 @@ fn apply_operation(fixture: &mut EngineFixture, operation_kind: &RandomEngineOpe
         }
         RandomEngineOperation::Redefine { members } => {
             let members = [&["db1", "db2"][..], &["db2", "db1", "db3"], &["db1"]][usize::from(*members) % 3];
-            fixture.propose(LogCommand::DefineGroup {
-                group: group(),
-                definition: definition(members),
-                as_before: None,
-            });
+            fixture.define(definition(members));
         }
         RandomEngineOperation::Remove => {
             fixture.propose(LogCommand::RemoveGroup { group: group() });
@@ -386,17 +367,16 @@ fn apply_operation(fixture: &mut EngineFixture, operation_kind: &RandomEngineOpe
         RandomEngineOperation::Repair { urgent, specs } => {
             if fixture.state.groups.get(&group()).is_some_and(|group| group.open_run.is_none()) {
                 fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(7) });
-                let definition = with_repairs(definition(&["db1", "db2"]));
-                fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+                fixture.define(with_repairs(definition(&["db1", "db2"])));
             }
             if fixture.state.groups.contains_key(&group()) {
                 let repair = if *urgent { "urgent" } else { "limited" };
                 let command = repair_command(fixture.plan(stages(specs)), repair, "db2");
-                fixture.propose_as(coordinator(), "", None, command);
+                fixture.propose_as_leader(command);
             }
         }
         RandomEngineOperation::CallOff => {
-            fixture.propose_as(coordinator(), "", None, LogCommand::CallOffRun { run, why: "h1 is lost".to_owned() });
+            fixture.propose_as_leader(LogCommand::CallOffRun { run, why: "h1 is lost".to_owned() });
         }
         RandomEngineOperation::Again => {
             let command = LogCommand::ResumeRun { run };

@@ -11,10 +11,7 @@ use baton_model::{
     time::Moment,
 };
 
-use crate::{
-    fixture::{EngineFixture, definition, group, name},
-    golden::assert_golden,
-};
+use crate::{fixture::*, golden::assert_golden};
 
 fn not_ready(message: &str) -> RunbookReadiness {
     RunbookReadiness::NotReady { because: Fault::new("BTN-0260", message, "Make it.") }
@@ -25,7 +22,7 @@ fn record_readiness(fixture: &mut EngineFixture, runbook: &str, found: &RunbookR
 }
 
 fn stored_readiness(fixture: &EngineFixture) -> Vec<(String, Moment, RunbookReadiness)> {
-    let known = fixture.state.groups[&group()].readiness.iter();
+    let known = fixture.group().readiness.iter();
     known
         .map(|(name, LatestRunbookReadiness { since, readiness })| (name.to_string(), *since, readiness.clone()))
         .collect()
@@ -34,7 +31,7 @@ fn stored_readiness(fixture: &EngineFixture) -> Vec<(String, Moment, RunbookRead
 #[test]
 fn not_ready_since_time_is_kept_when_only_the_reason_changes() {
     let mut fixture = EngineFixture::new();
-    let (revision, begun) = (fixture.state.groups[&group()].revision, fixture.now);
+    let (revision, begun) = (fixture.group().revision, fixture.now);
     assert_eq!(record_readiness(&mut fixture, "move", &not_ready("no login.")), ProposalResult::Done);
     fixture.advance_clock(60);
     assert_eq!(record_readiness(&mut fixture, "move", &not_ready("no login.")), ProposalResult::Already);
@@ -43,7 +40,7 @@ fn not_ready_since_time_is_kept_when_only_the_reason_changes() {
     assert_eq!(record_readiness(&mut fixture, "move", &RunbookReadiness::Ready), ProposalResult::Done);
     assert_eq!(stored_readiness(&fixture), [("move".to_owned(), fixture.now, RunbookReadiness::Ready)]);
     assert_eq!(record_readiness(&mut fixture, "gone", &RunbookReadiness::Ready), ProposalResult::Already);
-    assert_eq!(fixture.state.groups[&group()].revision, revision, "existing plans stay valid");
+    assert_eq!(fixture.group().revision, revision, "existing plans stay valid");
 }
 
 #[test]
@@ -52,7 +49,7 @@ fn runbook_readiness_is_dropped_when_runbook_is_removed() {
     record_readiness(&mut fixture, "move", &RunbookReadiness::Ready);
     let mut without = definition(&["db1", "db2"]);
     without.runbooks.clear();
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition: without, as_before: None });
+    fixture.define(without);
     assert!(stored_readiness(&fixture).is_empty());
 }
 

@@ -42,7 +42,7 @@ fn recovered_mid_run(members: &[&str]) -> (EngineFixture, RunId) {
 }
 
 fn recover_mid_run(mut fixture: EngineFixture, members: &[&str]) -> (EngineFixture, RunId) {
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition: definition(members), as_before: None });
+    fixture.define(definition(members));
     let stages = vec![vec![undoable("1", &["h1", "h2"])], vec![transfer("2", true)], vec![action_step("3", &["h3"])]];
     let run = fixture.start(stages);
     fixture.report(&run, "1@h1#1", Changed);
@@ -95,7 +95,7 @@ fn disaster_recovery_blocks_runs_until_primary_is_confirmed() {
     };
     assert_eq!(code(&fixture.propose(same_again)), "BTN-0125");
     recover(&mut fixture);
-    let stored = &fixture.state.groups[&group()];
+    let stored = fixture.group();
     assert_eq!((stored.last_run, stored.revision, stored.defined), (1000, 1000, fixture.state.index));
     assert_eq!((stored.epoch, stored.primary.as_str()), (Epoch(1000), "db1"));
     assert_eq!(fixture.state.begun, fixture.state.index);
@@ -106,8 +106,7 @@ fn disaster_recovery_blocks_runs_until_primary_is_confirmed() {
 
     let plan = fixture.plan(vec![]);
     assert_eq!(start_blocker(&fixture.state, &plan).map(|fault| fault.code).as_deref(), Some("BTN-0293"));
-    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    assert_eq!(code(&fixture.propose(start)), "BTN-0293");
+    assert_eq!(code(&fixture.try_start(plan)), "BTN-0293");
     assert_eq!(code(&fixture.propose(LogCommand::RemoveGroup { group: group() })), "BTN-0293");
     let without_reason = LogCommand::ConfirmPrimary { group: group(), member: name("db1") };
     assert_eq!(code(&fixture.propose_as(operator("anna"), "", None, without_reason)), "BTN-0122");
@@ -148,7 +147,7 @@ fn run_resumes_after_recovery_if_operator_confirms_promotion_target_as_primary()
     fixture.report(&run, "1@h2#1", Changed);
     assert_eq!(confirm(&mut fixture, "db2"), "done");
     assert_eq!(fixture.primary(), ("db2".to_owned(), Epoch(1001)));
-    let status = &fixture.state.groups[&group()].standings["db1"];
+    let status = &fixture.group().standings["db1"];
     assert!(matches!(status, MemberUnavailability::Detached { by, .. } if *by == run), "{status:?}");
     assert_eq!(resume(&mut fixture, &run), "done");
     assert_eq!((fixture.primary().1, fixture.orders().as_str()), (Epoch(1001), "3@h3#1"));
@@ -183,12 +182,7 @@ fn unconfirmed_primary_blocks_failover_of_other_groups_on_same_hosts() {
     let start = |fixture: &mut EngineFixture, step| {
         let plan = fixture.plan(vec![vec![step]]);
         let blocker = start_blocker(&fixture.state, &plan);
-        let answer = fixture.propose(LogCommand::StartRun {
-            digest: plan.digest(),
-            plan: Box::new(plan),
-            acceptance: None,
-            cause: None,
-        });
+        let answer = fixture.try_start(plan);
         (code(&answer).to_owned(), blocker.map(|fault| fault.message))
     };
     let expected =
@@ -209,7 +203,7 @@ fn scheduled_run_is_marked_missed_after_recovery() {
     assert_eq!(fixture.propose(book), ProposalResult::Done);
     recover(&mut fixture);
     assert_eq!(confirm(&mut fixture, "db1"), "done");
-    let scheduled = fixture.state.groups[&group()].booking.clone().expect("the missed run stays visible");
+    let scheduled = fixture.group().booking.clone().expect("the missed run stays visible");
     assert!(scheduled.missed.is_some_and(|why| why.starts_with("the coordinators were recovered")));
     let plan = fixture.plan(vec![vec![transfer("1", false)]]);
     let start = LogCommand::StartBooked { booking: scheduled.number, digest: plan.digest(), plan: Box::new(plan) };
@@ -286,7 +280,7 @@ fn group_with_unconfirmed_primary_accepts_new_member_during_run() {
     let (mut fixture, run) = recover_mid_run(EngineFixture::at_level(5), &["db1", "db2"]);
     let define = |fixture: &mut EngineFixture, members: &[&str]| {
         let definition = definition(members);
-        code(&fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None })).to_owned()
+        code(&fixture.define(definition)).to_owned()
     };
     assert_eq!(
         define(&mut fixture, &["db1", "db2", "db3"]),
@@ -308,7 +302,7 @@ fn group_with_unconfirmed_primary_accepts_new_member_during_run() {
 #[test]
 fn aborted_run_still_needs_cleanup_after_disaster_recovery() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![action_step("2", &["h2"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"]), action_step("2", &["h2"])]);
     fixture.report(&run, "1@h1#1", Changed);
     fixture.report(&run, "2@h2#1", Failed);
     assert_eq!(fixture.abort(&run), ProposalResult::Done);
@@ -328,13 +322,13 @@ fn disaster_recovery_discards_evidence_that_leases_ended() {
     let mut fixture = leased_at(FeatureLevel(5));
     let old_index = fixture.state.index;
     assert_eq!(confirm_holder(&mut fixture, "h1", old_index), ProposalResult::Done);
-    let run = fixture.start(vec![vec![transfer("1", false)]]);
+    let run = fixture.start_steps([transfer("1", false)]);
     let due = fixture.due().leases.remove(0);
     let (step, how) = (due.step, "it said so".to_owned());
     fixture.propose(LogCommand::EndLease { run: run.clone(), step, index: due.index, host: name("h1"), how });
     recover(&mut fixture);
     assert!(fixture.due().leases.is_empty());
-    assert!(fixture.state.groups[&group()].holding.is_empty());
+    assert!(fixture.group().holding.is_empty());
     assert_eq!(
         confirm_holder(&mut fixture, "h1", old_index),
         ProposalResult::Already,
@@ -380,6 +374,6 @@ fn lost_log_entries_invalidate_proof_of_synchronous_replication() {
     ] {
         let mut fixture = before.clone();
         fixture.propose(command);
-        assert!(baton_model::database::voided_proof_time(&fixture.state.groups[&group()].facts).is_some());
+        assert!(baton_model::database::voided_proof_time(&fixture.group().facts).is_some());
     }
 }

@@ -1,27 +1,22 @@
 //! Tests that a rehearsal delays nothing, and which of its ends count as a result.
 
-use baton_engine::command::{LogCommand, ProposalResult};
+use baton_engine::command::ProposalResult;
 use baton_model::{
     ids::RunId,
     outcome::TaskOutcome,
-    plan::{ExecutionPlan, RunbookKind, StepOperation},
+    plan::{ExecutionPlan, RunbookKind},
 };
 use serde_json::json;
 
-use crate::fixture::{EngineFixture, action_step, code, group, transfer};
+use crate::fixture::*;
 
 fn propose_rehearsal(fixture: &mut EngineFixture) -> ProposalResult {
-    let mut step = action_step("1", &["h1"]);
-    if let StepOperation::Act { tasks } = &mut step.work {
-        "pg.rehearse".clone_into(&mut tasks[0].action);
-    }
-    let plan = Box::new(ExecutionPlan { kind: RunbookKind::Maintenance, ..fixture.plan(vec![vec![step]]) });
-    fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None })
+    let plan = fixture.plan(vec![vec![acting("1", "h1", "pg.rehearse")]]);
+    fixture.try_start(ExecutionPlan { kind: RunbookKind::Maintenance, ..plan })
 }
 
 fn start_rehearsal(fixture: &mut EngineFixture) -> RunId {
-    let ProposalResult::Started { run } = propose_rehearsal(fixture) else { panic!("it does not start") };
-    run
+    started(propose_rehearsal(fixture))
 }
 
 #[test]
@@ -31,10 +26,10 @@ fn any_other_run_preempts_rehearsal_and_cancels_its_task() {
     let order = fixture.due().orders[0].index;
     assert_eq!(fixture.state.open_run_class(&group()), Some(baton_engine::state::OpenRunClass::Rehearsal));
     assert_eq!(code(&propose_rehearsal(&mut fixture)), "BTN-0101");
-    fixture.start(vec![vec![transfer("1", false)]]);
+    fixture.start_steps([transfer("1", false)]);
     assert_eq!(fixture.phase(&rehearsal), "aborted");
     assert!(matches!(&fixture.due().cancellations[..], [fence] if fence.run == rehearsal && fence.index > order));
-    assert!(fixture.state.groups[&group()].rehearsal_records().is_empty());
+    assert!(fixture.group().rehearsal_records().is_empty());
     assert!(fixture.state.unresolved_aborted_run(&group()).is_none());
 }
 
@@ -51,7 +46,7 @@ fn failed_rehearsal_ends_and_keeps_time_of_last_pass() {
     fixture.report(&aborted, "1@h1#1", TaskOutcome::Failed);
     assert!(fixture.run_to_completion());
 
-    let stored = &fixture.state.groups[&group()];
+    let stored = fixture.group();
     let [record] = stored.rehearsal_records() else { panic!("{:?}", stored.rehearsals) };
     assert_eq!((&record.run, record.last_passed, &record.result), (&failed, Some(started), &json!({ "bytes": 7 })));
     assert!(record.failure.is_some() && stored.open_run.is_none() && stored.ended.is_empty());

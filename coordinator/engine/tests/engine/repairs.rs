@@ -24,29 +24,18 @@ pub fn with_repairs(definition: GroupDefinition) -> GroupDefinition {
     GroupDefinition { automatic: Some(rule), ..definition }
 }
 
-pub fn coordinator() -> ChangeActor {
-    ChangeActor::Coordinator("c1".to_owned())
-}
-
 pub fn repair_command(plan: ExecutionPlan, repair: &str, member: &str) -> LogCommand {
     let repair = RepairTarget { name: name(repair), member: name(member) };
     LogCommand::StartRepair { digest: plan.digest(), plan: Box::new(plan), repair }
-}
-
-pub fn started(result: ProposalResult) -> RunId {
-    match result {
-        ProposalResult::Started { run } => run,
-        other => panic!("not started: {other:?}"),
-    }
 }
 
 /// Starts an automatic failover, and confirms its cause.
 pub fn start_failover(fixture: &mut EngineFixture, stages: Vec<Vec<PlanStep>>) -> RunId {
     let (plan, cause) = (Box::new(fixture.plan(stages)), Some("h1 is unreachable".to_owned()));
     let start = LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause };
-    let run = started(fixture.propose_as(coordinator(), "", None, start));
+    let run = started(fixture.propose_as_leader(start));
     let confirm = LogCommand::ConfirmCause { run: run.clone(), evidence: "no session".to_owned() };
-    fixture.propose_as(coordinator(), "", None, confirm);
+    fixture.propose_as_leader(confirm);
     run
 }
 
@@ -56,10 +45,7 @@ fn repairing() -> EngineFixture {
 
 fn define_repairs(mut fixture: EngineFixture) -> EngineFixture {
     let definition = with_repairs(definition(&["db1", "db2"]));
-    assert_eq!(
-        code(&fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None })),
-        "defined"
-    );
+    assert_eq!(code(&fixture.define(definition)), "defined");
     fixture
 }
 
@@ -69,7 +55,7 @@ fn one_step() -> Vec<Vec<PlanStep>> {
 
 fn try_repair(fixture: &mut EngineFixture, repair: &str, member: &str) -> ProposalResult {
     let command = repair_command(fixture.plan(one_step()), repair, member);
-    fixture.propose_as(coordinator(), "", None, command)
+    fixture.propose_as_leader(command)
 }
 
 fn start_repair(fixture: &mut EngineFixture, repair: &str) -> RunId {
@@ -107,9 +93,9 @@ fn undeclared_repair_or_member_is_refused() {
 #[test]
 fn paused_group_starts_no_repair() {
     let mut fixture = repairing();
-    fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Pause });
+    fixture.set_automatic(AutomaticFailoverAction::Pause);
     assert_refused(try_repair(&mut fixture, "routine", "db2"), "has paused the group");
-    fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Resume });
+    fixture.set_automatic(AutomaticFailoverAction::Resume);
     complete_repair(&mut fixture, "routine");
 }
 
@@ -123,7 +109,7 @@ fn repair_cannot_move_role_or_wait_for_operator() {
     plans.push(ExecutionPlan { overrides: [("lease".into(), "why".into())].into(), ..fixture.plan(one_step()) });
     for plan in plans {
         let command = repair_command(plan, "routine", "db2");
-        assert_refused(fixture.propose_as(coordinator(), "", None, command), "a repair cannot");
+        assert_refused(fixture.propose_as_leader(command), "a repair cannot");
     }
 }
 
@@ -180,7 +166,7 @@ fn repair_never_preempts_operator_run() {
 fn operator_run_preempts_repair_without_waiting_for_hosts() {
     let mut fixture = repairing();
     let repair = start_repair(&mut fixture, "urgent");
-    fixture.start(vec![vec![action_step("2", &["h1"])]]);
+    fixture.start_steps([action_step("2", &["h1"])]);
     assert_eq!(fixture.halt_reason(&repair), "preempted by move");
     assert_eq!(fixture.orders(), "2@h1#1");
     assert!(fixture.due().fences.is_empty());
@@ -199,9 +185,8 @@ fn automatic_failover_preempts_repair() {
 fn refused_run_does_not_preempt_repair() {
     let mut fixture = repairing();
     let repair = start_repair(&mut fixture, "routine");
-    let plan = Box::new(ExecutionPlan { new: Some(name("db1")), ..fixture.plan(vec![vec![transfer("1", false)]]) });
-    let start = LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None };
-    assert_eq!(code(&fixture.propose(start)), "BTN-0115");
+    let plan = ExecutionPlan { new: Some(name("db1")), ..fixture.plan(vec![vec![transfer("1", false)]]) };
+    assert_eq!(code(&fixture.try_start(plan)), "BTN-0115");
     assert_eq!(fixture.phase(&repair), "running");
 }
 
@@ -231,10 +216,10 @@ fn call_off_ends_repair_but_not_operator_run() {
     let mut fixture = repairing();
     let call_off = |run: &RunId| LogCommand::CallOffRun { run: run.clone(), why: "h2 is unreachable".to_owned() };
     let repair = start_repair(&mut fixture, "routine");
-    fixture.propose_as(coordinator(), "", None, call_off(&repair));
+    fixture.propose_as_leader(call_off(&repair));
     assert_eq!(fixture.halt_reason(&repair), "h2 is unreachable");
     let run = fixture.start(one_step());
-    assert_eq!(code(&fixture.propose_as(coordinator(), "", None, call_off(&run))), "already");
+    assert_eq!(code(&fixture.propose_as_leader(call_off(&run))), "already");
 }
 
 #[test]
@@ -244,17 +229,13 @@ fn finished_repairs_do_not_displace_other_runs() {
     for _ in 1..ENDED_RUNS_MAX {
         fixture.start(vec![]);
     }
-    let summaries = fixture.state.groups[&group()].ended.clone();
+    let summaries = fixture.group().ended.clone();
     for _ in 0..ENDED_REPAIRS_MAX + 2 {
         complete_repair(&mut fixture, "routine");
     }
     assert!(fixture.state.runs.contains_key(&first));
     assert_eq!(fixture.state.runs.len(), ENDED_RUNS_MAX + ENDED_REPAIRS_MAX);
-    assert_eq!(fixture.state.groups[&group()].ended, summaries);
-}
-
-fn rejoin_step(id: &str) -> Vec<PlanStep> {
-    vec![step_with(id, StepOperation::Rejoin { member: name("db2") })]
+    assert_eq!(fixture.group().ended, summaries);
 }
 
 #[test]
@@ -262,7 +243,7 @@ fn rejoin_by_operator_resets_rate_limit() {
     let mut fixture = repairing();
     complete_repair(&mut fixture, "limited");
     complete_repair(&mut fixture, "limited");
-    fixture.start(vec![rejoin_step("1")]);
+    fixture.start_steps([rejoin_step("1", "db2")]);
     complete_repair(&mut fixture, "limited");
 }
 
@@ -274,8 +255,8 @@ fn start_operator_rejoin(fixture: &mut EngineFixture) -> RunId {
     let repairs = &mut definition.automatic.as_mut().expect("a rule").repairs;
     repairs.get_mut(&name::<RunbookName>("urgent")).expect("a repair").runbook = name("other");
     definition.runbooks.insert(name("other"), definition.runbooks[&name::<RunbookName>("move")].clone());
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
-    fixture.start(vec![vec![action_step("1", &["h2"])], rejoin_step("2")])
+    fixture.define(definition);
+    fixture.start_steps([action_step("1", &["h2"]), rejoin_step("2", "db2")])
 }
 
 #[test]
@@ -285,11 +266,11 @@ fn repair_that_races_with_rejoin_by_operator_does_not_preempt_it() {
     let plan = ExecutionPlan { runbook: name("other"), ..fixture.plan(one_step()) };
     let repair = repair_command(plan, "urgent", "db2");
 
-    assert_eq!(code(&fixture.propose_as(coordinator(), "", None, repair.clone())), "BTN-0101");
+    assert_eq!(code(&fixture.propose_as_leader(repair.clone())), "BTN-0101");
     assert_eq!(fixture.phase(&rejoin), "running");
 
     fixture.advance_clock(3);
-    started(fixture.propose_as(coordinator(), "", None, repair));
+    started(fixture.propose_as_leader(repair));
     assert_eq!(fixture.halt_reason(&rejoin), "preempted by other");
 }
 
@@ -300,13 +281,11 @@ fn rejoin_by_operator_yields_only_to_failover_and_higher_repair() {
     for phase in ["running", "halted"] {
         assert_eq!(fixture.phase(&rejoin), phase);
         assert_eq!(code(&try_repair(&mut fixture, "routine", "db2")), "BTN-0101");
-        let plan = Box::new(fixture.plan(one_step()));
-        let start = LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None };
-        assert_eq!(code(&fixture.propose(start)), "BTN-0101");
+        assert_eq!(code(&fixture.try_start(fixture.plan(one_step()))), "BTN-0101");
 
         let mut repaired = fixture.clone();
         let plan = ExecutionPlan { runbook: name("other"), ..repaired.plan(one_step()) };
-        started(repaired.propose_as(coordinator(), "", None, repair_command(plan, "urgent", "db2")));
+        started(repaired.propose_as_leader(repair_command(plan, "urgent", "db2")));
         assert_eq!(repaired.halt_reason(&rejoin), "preempted by other");
         let mut failed_over = fixture.clone();
         start_failover(&mut failed_over, vec![vec![action_step("1", &["h2"])], vec![transfer("2", true)]]);
@@ -318,14 +297,9 @@ fn rejoin_by_operator_yields_only_to_failover_and_higher_repair() {
 #[test]
 fn slow_repair_yields_once_to_another_detached_member() {
     let mut fixture = EngineFixture::new();
-    let definition = with_repairs(definition(&["db1", "db2", "db3"]));
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    fixture.define(with_repairs(definition(&["db1", "db2", "db3"])));
     for member in ["db2", "db3"] {
-        let because = baton_model::plan::PlanDisplayText { text: "replication stopped".to_owned(), deferred: false };
-        fixture.start(vec![vec![step_with(
-            "1",
-            StepOperation::Detach { member: name(member), because, maintenance: false },
-        )]]);
+        fixture.start_steps([detach("1", member, "replication stopped")]);
     }
     let slow = start_repair(&mut fixture, "limited");
     assert_eq!(code(&try_repair(&mut fixture, "limited", "db3")), "BTN-0101");
@@ -336,17 +310,10 @@ fn slow_repair_yields_once_to_another_detached_member() {
     assert_eq!(code(&try_repair(&mut fixture, "limited", "db2")), "BTN-0101");
 }
 
-fn step_of(id: &str, host: &str, action: &str) -> PlanStep {
-    let mut step = action_step(id, &[host]);
-    let StepOperation::Act { tasks } = &mut step.work else { panic!("not an action") };
-    tasks[0].action = action.to_owned();
-    step
-}
-
 #[test]
 fn failover_preempts_switchover_only_if_halted_after_promotion() {
     let mut fixture = repairing();
-    let steps = [transfer("1", false), step_of("2", "h2", "pg.promote"), step_of("3", "h1", "pg.follow")];
+    let steps = [transfer("1", false), acting("2", "h2", "pg.promote"), acting("3", "h1", "pg.follow")];
     let run = fixture.start(steps.map(|step| vec![step]).into());
     let mut unpromoted = fixture.clone();
     unpromoted.report(&run, "2@h2#1", Failed);
@@ -363,8 +330,8 @@ fn failover_preempts_switchover_only_if_halted_after_promotion() {
 fn switchover_continues_without_lost_standby() {
     let mut fixture = repairing();
     let (unreachable, on_failure) = (UnreachableHostPolicy::Skip, StepFailurePolicy::Continue);
-    let follow = PlanStep { unreachable, on_failure, ..step_of("2", "h1", "pg.follow") };
-    let run = fixture.start(vec![vec![transfer("1", false)], vec![follow], vec![action_step("3", &["h2"])]]);
+    let follow = PlanStep { unreachable, on_failure, ..acting("2", "h1", "pg.follow") };
+    let run = fixture.start_steps([transfer("1", false), follow, action_step("3", &["h2"])]);
     let step = fixture.state.runs.get_mut(&run).expect("the run").steps.values_mut().nth(1).expect("step 2");
     step.tasks[0].dispatched = true;
     let expire = LogCommand::ExpireTask { task: fixture.task(&run, "2@h1#1") };
@@ -379,9 +346,7 @@ fn switchover_continues_without_lost_standby() {
 
 #[test]
 fn repair_that_changes_nothing_uses_no_rate_limit() {
-    let mut fixture = EngineFixture::new();
-    let definition = with_repairs(definition(&["db1", "db2"]));
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    let mut fixture = repairing();
     for _ in 0..3 {
         let run = start_repair(&mut fixture, "limited");
         fixture.report(&run, "1@h2#1", baton_model::outcome::TaskOutcome::Unchanged);

@@ -3,26 +3,18 @@
 use baton_engine::{
     apply::{LogPosition, apply},
     codec,
-    command::{LogCommand, Proposal, ProposalResult},
+    command::{LogCommand, Proposal},
     state::{ENDED_BYTES_MAX, ENDED_RUNS_MAX, EVIDENCE_RUNS_MAX, TRIMMED_OUTPUT_BYTES},
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
     ids::{RunId, StepId},
     outcome::{OUTPUT_BYTES_MAX, TaskOutcome, TaskOutput},
-    plan::{ExecutionPlan, RunbookKind, StepOperation},
+    plan::RunbookKind,
 };
 use serde_json::{Value, json};
 
-use crate::fixture::{EngineFixture, action_step, definition, group, name, step_with, transfer};
-
-fn start(fixture: &mut EngineFixture, plan: ExecutionPlan) -> RunId {
-    let command = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    match fixture.propose(command) {
-        ProposalResult::Started { run } => run,
-        other => panic!("not started: {other:?}"),
-    }
-}
+use crate::fixture::*;
 
 #[test]
 fn forced_failover_run_survives_pruning_of_routine_runs() {
@@ -30,17 +22,17 @@ fn forced_failover_run_survives_pruning_of_routine_runs() {
     let mut plan = fixture.plan(vec![vec![transfer("1", true)]]);
     plan.kind = RunbookKind::Forced;
     plan.overrides.insert("lease".to_owned(), "power is off".to_owned());
-    let forced = start(&mut fixture, plan);
+    let forced = started(fixture.try_start(plan));
     assert!(fixture.run(&forced).history.iter().any(|line| line.what == "override of lease: power is off"));
     // The forced failover run is protected from pruning while the old primary's status refers to it. Rejoin the old
     // primary to remove that reference, and check that the run is still kept.
-    fixture.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
+    fixture.start_steps([rejoin_step("1", "db1")]);
     for night in 0..ENDED_RUNS_MAX + EVIDENCE_RUNS_MAX {
         let mut plan = fixture.plan(vec![]);
         if night % 2 == 0 {
             plan.overrides.insert("window".to_owned(), "as every night".to_owned());
         }
-        start(&mut fixture, plan);
+        started(fixture.try_start(plan));
     }
     assert!(fixture.state.runs.contains_key(&forced));
     assert!(fixture.state.runs.len() < ENDED_RUNS_MAX + EVIDENCE_RUNS_MAX, "{} runs", fixture.state.runs.len());
@@ -65,7 +57,7 @@ fn large_outputs_are_trimmed_except_in_newest_run() {
     let names: Vec<&str> = hosts.iter().map(String::as_str).collect();
     let runs: Vec<RunId> = (0..3)
         .map(|_| {
-            let run = fixture.start(vec![vec![action_step("1", &names)]]);
+            let run = fixture.start_steps([action_step("1", &names)]);
             hosts.iter().for_each(|host| report(&mut fixture, &run, "1", host));
             run
         })
@@ -86,8 +78,8 @@ fn group_update_records_operator_reason_in_group_history() {
     let mut fixture = EngineFixture::new();
     let command =
         |members: &[&str]| LogCommand::DefineGroup { group: group(), definition: definition(members), as_before: None };
-    fixture.propose_as(crate::fixture::operator("ana"), "a third server", None, command(&["db1", "db2", "db3"]));
-    let last = fixture.state.groups[&group()].record.back().expect("a line").clone();
+    fixture.propose_as(operator("ana"), "a third server", None, command(&["db1", "db2", "db3"]));
+    let last = fixture.group().record.back().expect("a line").clone();
     assert_eq!((last.author.why.as_str(), last.what.as_str()), ("a third server", "group updated to revision 2"));
     let bytes = codec::encode_state(&fixture.state);
     assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);

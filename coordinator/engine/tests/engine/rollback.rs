@@ -6,7 +6,7 @@ use baton_model::{
     plan::{PlanStep, StepFailurePolicy},
 };
 
-use crate::fixture::{EngineFixture, action_step, group, transfer, undoable};
+use crate::fixture::*;
 
 fn rolling_back(step: PlanStep) -> PlanStep {
     PlanStep { on_failure: StepFailurePolicy::Rollback, ..step }
@@ -29,10 +29,10 @@ fn failed_step_with_rollback_setting_rolls_back_the_run() {
         fixture.report(&run, task, Changed);
     }
     assert_eq!(fixture.phase(&run), "rolled back");
-    assert!(fixture.state.groups[&group()].rollback.as_ref().is_some_and(|rollback| rollback.cause.contains("h2")));
+    assert!(fixture.group().rollback.as_ref().is_some_and(|rollback| rollback.cause.contains("h2")));
     let rearm = LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm };
-    fixture.propose_as(crate::fixture::operator("ana"), "checked", None, rearm);
-    assert_eq!(fixture.state.groups[&group()].rollback, None);
+    fixture.propose_as(operator("ana"), "checked", None, rearm);
+    assert_eq!(fixture.group().rollback, None);
 }
 
 #[test]

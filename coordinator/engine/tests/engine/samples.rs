@@ -12,10 +12,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    fixture::{EngineFixture, action_step, code, definition, group, name, transfer},
-    golden::assert_golden,
-};
+use crate::{fixture::*, golden::assert_golden};
 
 fn sample(fixture: &mut EngineFixture, sample: &str, host: &str, role: &str) -> ProposalResult {
     let data = json!({ "role": role, "taken_ms": 1, "databases": [], "weight": 0.1 });
@@ -30,13 +27,13 @@ pub fn data_loss_estimate(fixture: &EngineFixture) -> DataLossEstimate {
         old: [name("h1")].into(),
         target: [name("h2")].into(),
     };
-    DataLossEstimate::from_samples(&fixture.state.groups[&group()].samples, &parties, fixture.now)
+    DataLossEstimate::from_samples(&fixture.group().samples, &parties, fixture.now)
 }
 
 #[test]
 fn demoted_host_keeps_last_status_that_it_reported_as_primary() {
     let mut fixture = EngineFixture::new();
-    let revision = fixture.state.groups[&group()].revision;
+    let revision = fixture.group().revision;
     assert_eq!(sample(&mut fixture, "ag", "h1", "PRIMARY"), ProposalResult::Done);
     let first = fixture.now;
     // A sample with the same timestamp as the stored one is ignored. Such duplicates come from a retry or from a new
@@ -47,10 +44,10 @@ fn demoted_host_keeps_last_status_that_it_reported_as_primary() {
         assert_eq!(sample(&mut fixture, "ag", "h1", role), ProposalResult::Done);
     }
     assert_eq!(sample(&mut fixture, "ag", "h2", "SECONDARY"), ProposalResult::Done);
-    let stored = &fixture.state.groups[&group()].samples[&name::<baton_model::ids::SampleName>("ag")];
+    let stored = &fixture.group().samples[&name::<baton_model::ids::SampleName>("ag")];
     let h1 = &stored[&name::<baton_model::ids::HostName>("h1")];
     assert_eq!((h1.latest.seen, h1.as_primary.as_ref().map(|stored| stored.seen)), (fixture.now, Some(first)));
-    assert_eq!(fixture.state.groups[&group()].revision, revision, "existing plans stay valid");
+    assert_eq!(fixture.group().revision, revision, "existing plans stay valid");
     // A replication sample is ignored if its timestamp is older than the stored one.
     fixture.now = first;
     assert_eq!(sample(&mut fixture, "ag", "h1", "PRIMARY"), ProposalResult::Already);
@@ -61,8 +58,7 @@ fn new_replication_samples_do_not_invalidate_plans() {
     let mut fixture = EngineFixture::new();
     let plan = fixture.plan(vec![vec![action_step("1", &["h1"])]]);
     sample(&mut fixture, "ag", "h1", "PRIMARY");
-    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    assert_eq!(code(&fixture.propose(start)), "started");
+    assert_eq!(code(&fixture.try_start(plan)), "started");
 }
 
 #[test]
@@ -93,7 +89,7 @@ fn invalid_replication_samples_are_rejected() {
         fixture.advance_clock(1);
         assert_eq!(sample(&mut fixture, &format!("ag{number}"), "h1", "PRIMARY"), ProposalResult::Done);
     }
-    let stored = &fixture.state.groups[&group()].samples;
+    let stored = &fixture.group().samples;
     assert_eq!(stored.len(), SAMPLED_HOSTS_MAX);
     assert!(!stored.contains_key("ag2") && stored.contains_key("ag3"), "the oldest samples were evicted");
 }
@@ -105,28 +101,17 @@ fn replication_samples_are_dropped_when_host_leaves_group() {
     sample(&mut fixture, "ag", "h3", "SECONDARY");
     let mut smaller = definition(&["db1", "db2"]);
     smaller.hosts.remove("h3");
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition: smaller, as_before: None });
-    assert_eq!(fixture.state.groups[&group()].samples["ag"].len(), 1);
+    fixture.define(smaller);
+    assert_eq!(fixture.group().samples["ag"].len(), 1);
     fixture.propose(LogCommand::RemoveGroup { group: group() });
-    fixture.propose(LogCommand::DefineGroup {
-        group: group(),
-        definition: definition(&["db1", "db2"]),
-        as_before: None,
-    });
-    assert!(fixture.state.groups[&group()].samples.is_empty());
+    fixture.define(definition(&["db1", "db2"]));
+    assert!(fixture.group().samples.is_empty());
 }
 
 fn data_loss_plan(fixture: &EngineFixture) -> ExecutionPlan {
-    let mut step = action_step("1", &["h2"]);
-    if let baton_model::plan::StepOperation::Act { tasks } = &mut step.work {
-        tasks[0].action = "mssql.ag.force_failover".to_owned();
-    }
-    ExecutionPlan {
-        kind: RunbookKind::Forced,
-        loses_data: true,
-        supersedes: None,
-        ..fixture.plan(vec![vec![step], vec![transfer("2", true)]])
-    }
+    let step = acting("1", "h2", "mssql.ag.force_failover");
+    let plan = fixture.plan(vec![vec![step], vec![transfer("2", true)]]);
+    ExecutionPlan { kind: RunbookKind::Forced, loses_data: true, supersedes: None, ..plan }
 }
 
 fn start(fixture: &mut EngineFixture, typed: Option<&str>) -> ProposalResult {
@@ -146,10 +131,10 @@ fn each_run_that_may_lose_data_requires_operator_acceptance() {
         assert_eq!(fault.code, "BTN-0171");
         assert!(fault.message.contains(&format!("{wrong:?}")) && fault.message.contains("\"pom\""), "{fault}");
     }
-    let ProposalResult::Started { run } = start(&mut fixture, Some("pom")) else { panic!("not started") };
+    let run = started(start(&mut fixture, Some("pom")));
     let stored = fixture.run(&run).accepted_loss.clone().expect("the acceptance is stored");
     assert_eq!((stored.typed.as_str(), stored.bill), ("pom", data_loss_estimate(&fixture)));
-    assert_eq!(fixture.run(&run).started.who, crate::fixture::operator("anna"));
+    assert_eq!(fixture.run(&run).started.who, operator("anna"));
     let event = &fixture.run(&run).history[1];
     assert_eq!(event.author, fixture.run(&run).started);
     assert!(event.what.starts_with("accepted the loss of data by typing \"pom\": unknown: "), "{}", event.what);

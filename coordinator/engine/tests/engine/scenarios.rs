@@ -11,14 +11,12 @@ use baton_model::{
     digest::Digest,
     ids::{Epoch, StepId},
     outcome::{Fault, TaskOutcome::*, TaskReport},
-    plan::{RetryPolicy, RunbookKind, StepCondition, StepFailurePolicy, StepOperation},
+    plan::{PlanStep, RetryPolicy, RunbookKind, StepCondition, StepFailurePolicy, StepOperation},
     time::TimeSpan,
 };
 use serde_json::{Value, json};
 
-use crate::fixture::{
-    EngineFixture, action_step, code, definition, group, name, operator, step_with, transfer, undoable,
-};
+use crate::fixture::*;
 
 fn confirm(fixture: &mut EngineFixture, run: &baton_model::ids::RunId, who: &str, step: &str) -> ProposalResult {
     let command = LogCommand::ConfirmStep { run: run.clone(), step: StepId(step.to_owned()) };
@@ -28,11 +26,7 @@ fn confirm(fixture: &mut EngineFixture, run: &baton_model::ids::RunId, who: &str
 #[test]
 fn switchover_runs_stages_in_order_and_transfers_role_once() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![
-        vec![action_step("1", &["h1", "h2"])],
-        vec![transfer("2", false)],
-        vec![action_step("3", &["h3"])],
-    ]);
+    let run = fixture.start_steps([action_step("1", &["h1", "h2"]), transfer("2", false), action_step("3", &["h3"])]);
     assert_eq!(fixture.orders(), "1@h1#1 1@h2#1");
     fixture.report(&run, "1@h1#1", Changed);
     assert_eq!((fixture.orders().as_str(), fixture.primary()), ("1@h2#1", ("db1".to_owned(), Epoch(1))));
@@ -41,7 +35,7 @@ fn switchover_runs_stages_in_order_and_transfers_role_once() {
     assert_eq!(fixture.report(&run, "3@h3#1", Changed), ProposalResult::Done);
     assert_eq!(fixture.phase(&run), "succeeded");
     assert_eq!(fixture.report(&run, "3@h3#1", Changed), ProposalResult::Already);
-    assert!(fixture.state.groups[&group()].open_run.is_none());
+    assert!(fixture.group().open_run.is_none());
     assert_eq!(fixture.state.run_number_floor(&group()), 2);
 }
 
@@ -50,7 +44,7 @@ fn switchover_runs_stages_in_order_and_transfers_role_once() {
 #[test]
 fn report_for_unknown_or_finished_task_is_classified_as_redundant() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])], vec![action_step("2", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1", "h2"]), action_step("2", &["h1"])]);
     let is_ignored = |fixture: &EngineFixture, run: &baton_model::ids::RunId, task: &str| {
         let (task, fault) = (fixture.task(run, task), Fault::new("BTN-0430", "no", ""));
         is_redundant(&fixture.state, &LogCommand::DeclineTask { task, fault })
@@ -70,9 +64,8 @@ fn report_for_unknown_or_finished_task_is_classified_as_redundant() {
 #[test]
 fn failed_task_halts_run_until_retry() {
     let mut fixture = EngineFixture::new();
-    let mut step = action_step("1", &["h1", "h2", "h3"]);
-    step.parallel = Some(1);
-    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h1"])]]);
+    let step = PlanStep { parallel: Some(1), ..action_step("1", &["h1", "h2", "h3"]) };
+    let run = fixture.start_steps([step, action_step("2", &["h1"])]);
     assert_eq!(fixture.orders(), "1@h1#1");
     fixture.report(&run, "1@h1#1", Failed);
     assert_eq!((fixture.phase(&run), fixture.orders().as_str(), fixture.due().wake), ("halted", "", None));
@@ -88,7 +81,7 @@ fn failed_task_halts_run_until_retry() {
 #[test]
 fn retry_on_one_host_waits_for_decision_on_other_failed_hosts() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1", "h2"])]);
     fixture.report(&run, "1@h1#1", Failed);
     fixture.report(&run, "1@h2#1", Failed);
     fixture.retry(&run, Some("1"), Some("h1"));
@@ -102,9 +95,9 @@ fn retry_on_one_host_waits_for_decision_on_other_failed_hosts() {
 #[test]
 fn automatic_retry_waits_for_delay_and_halts_after_last_attempt() {
     let mut fixture = EngineFixture::new();
-    let mut step = action_step("1", &["h1"]);
-    step.retry = RetryPolicy { attempts: 2, delay: TimeSpan::from_secs(5) };
-    let run = fixture.start(vec![vec![step]]);
+    let step =
+        PlanStep { retry: RetryPolicy { attempts: 2, delay: TimeSpan::from_secs(5) }, ..action_step("1", &["h1"]) };
+    let run = fixture.start_steps([step]);
     fixture.report(&run, "1@h1#1", Failed);
     assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("running", ""));
     assert_eq!(fixture.due().wake, Some(fixture.now.plus(TimeSpan::from_secs(5))));
@@ -117,9 +110,8 @@ fn automatic_retry_waits_for_delay_and_halts_after_last_attempt() {
 #[test]
 fn run_proceeds_past_failed_step_marked_continue_on_failure() {
     let mut fixture = EngineFixture::new();
-    let mut step = action_step("1", &["h1"]);
-    step.on_failure = StepFailurePolicy::Continue;
-    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h1"])]]);
+    let step = PlanStep { on_failure: StepFailurePolicy::Continue, ..action_step("1", &["h1"]) };
+    let run = fixture.start_steps([step, action_step("2", &["h1"])]);
     fixture.report(&run, "1@h1#1", Failed);
     assert_eq!(fixture.orders(), "2@h1#1");
     assert!(fixture.run(&run).history.iter().any(|line| line.what.contains("failed: BTN-0400")));
@@ -128,7 +120,7 @@ fn run_proceeds_past_failed_step_marked_continue_on_failure() {
 #[test]
 fn halted_run_resends_delivered_tasks_but_starts_no_new_ones() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1", "h2", "h3"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1", "h2", "h3"])]);
     fixture.report(&run, "1@h1#1", Failed);
     assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""), "undelivered tasks do not start");
     let on_h2 = fixture.task(&run, "1@h2#1");
@@ -149,7 +141,7 @@ fn continue_on_failure_ignores_unknown_outcome_only_if_it_is_harmless() {
         step.on_failure = StepFailurePolicy::Continue;
         let StepOperation::Act { tasks } = &mut step.work else { unreachable!("an action") };
         (tasks[0].action, tasks[0].params) = (action.to_owned(), params.clone());
-        let run = fixture.start(vec![vec![step], vec![action_step("2", &["h2"])]]);
+        let run = fixture.start_steps([step, action_step("2", &["h2"])]);
         let task = fixture.task(&run, "1@h1#1");
         if let Some(code) = reported {
             let fault = Some(Fault::new(code, "its time was over.", ""));
@@ -197,7 +189,7 @@ fn approval_step_requires_a_second_operator() {
     let mut fixture = EngineFixture::new();
     let confirmation = step_with("1", StepOperation::Confirm { text: "logged off?".to_owned() });
     let approval = step_with("2", StepOperation::Approval { text: "sure?".to_owned() });
-    let run = fixture.start(vec![vec![confirmation], vec![approval], vec![action_step("3", &["h1"])]]);
+    let run = fixture.start_steps([confirmation, approval, action_step("3", &["h1"])]);
     assert_eq!(code(&confirm(&mut fixture, &run, "anna", "2")), "BTN-0117");
     assert_eq!(confirm(&mut fixture, &run, "anna", "1"), ProposalResult::Done);
     assert_eq!(code(&confirm(&mut fixture, &run, "anna", "2")), "BTN-0117");
@@ -215,7 +207,7 @@ fn failed_role_transfer_cannot_be_skipped() {
     let mut step = transfer("1", false);
     step.condition = StepCondition::Deferred("missing.thing".to_owned());
     step.on_failure = StepFailurePolicy::Continue;
-    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h2"])]]);
+    let run = fixture.start_steps([step, action_step("2", &["h2"])]);
     assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""));
     assert_eq!(code(&fixture.skip(&run, None, None)), "BTN-0128");
     assert_eq!(code(&fixture.skip(&run, Some("1"), None)), "BTN-0128");
@@ -226,18 +218,12 @@ fn failed_role_transfer_cannot_be_skipped() {
 #[test]
 fn second_role_transfer_is_rejected_until_old_primary_rejoins() {
     let mut fixture = EngineFixture::new();
-    fixture.start(vec![vec![transfer("1", true)]]);
+    fixture.start_steps([transfer("1", true)]);
     let back = |fixture: &mut EngineFixture| {
         let plan = fixture.plan(vec![vec![transfer("1", false)]]);
-        code(&fixture.propose(LogCommand::StartRun {
-            digest: plan.digest(),
-            plan: Box::new(plan),
-            acceptance: None,
-            cause: None,
-        }))
-        .to_owned()
+        code(&fixture.try_start(plan)).to_owned()
     };
-    assert!(matches!(fixture.state.groups[&group()].standings["db1"], MemberUnavailability::Detached { .. }));
+    assert!(matches!(fixture.group().standings["db1"], MemberUnavailability::Detached { .. }));
     assert_eq!(back(&mut fixture), "BTN-0103");
     assert_eq!(fixture.propose(LogCommand::DeclareLost { group: group(), member: name("db1") }), ProposalResult::Done);
     assert_eq!(
@@ -245,7 +231,7 @@ fn second_role_transfer_is_rejected_until_old_primary_rejoins() {
         ProposalResult::Already
     );
     assert_eq!(back(&mut fixture), "BTN-0104", "a lost member is no target");
-    fixture.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
+    fixture.start_steps([rejoin_step("1", "db1")]);
     assert_eq!(back(&mut fixture), "started");
     assert_eq!(fixture.primary(), ("db1".to_owned(), Epoch(3)));
     assert_eq!(code(&fixture.propose(LogCommand::DeclareLost { group: group(), member: name("db1") })), "BTN-0124");
@@ -258,15 +244,8 @@ fn stale_plan_is_rejected_with_description_of_the_difference() {
     let mut refused = |change: &dyn Fn(&mut baton_model::plan::ExecutionPlan)| {
         let mut plan = good.clone();
         change(&mut plan);
-        match fixture.propose(LogCommand::StartRun {
-            digest: plan.digest(),
-            plan: Box::new(plan),
-            acceptance: None,
-            cause: None,
-        }) {
-            ProposalResult::Refused { fault } => format!("{} {}", fault.code, fault.message),
-            other => panic!("{other:?}"),
-        }
+        let fault = refusal(fixture.try_start(plan));
+        format!("{} {}", fault.code, fault.message)
     };
     assert_eq!(
         refused(&|plan| plan.epoch = Epoch(7)),
@@ -282,26 +261,18 @@ fn stale_plan_is_rejected_with_description_of_the_difference() {
         refused(&|plan| plan.stages.push(plan.stages[0].clone())),
         "BTN-0126 the plan cannot be carried out: two steps are called 1."
     );
-    let plan = Box::new(good.clone());
-    assert_eq!(
-        code(&fixture.propose(LogCommand::StartRun {
-            plan,
-            digest: Digest::of_bytes(b"shown"),
-            acceptance: None,
-            cause: None
-        })),
-        "BTN-0102"
-    );
+    let (plan, digest) = (Box::new(good.clone()), Digest::of_bytes(b"shown"));
+    let start = LogCommand::StartRun { plan, digest, acceptance: None, cause: None };
+    assert_eq!(code(&fixture.propose(start)), "BTN-0102");
 }
 
 #[test]
 fn second_run_on_busy_group_is_refused() {
     let mut fixture = EngineFixture::new();
     let plan = fixture.plan(vec![vec![action_step("1", &["h1"])]]);
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"])]);
 
-    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    let ProposalResult::Refused { fault } = fixture.propose(start) else { panic!("the second run has started") };
+    let fault = refusal(fixture.try_start(plan));
     assert_eq!(fault.code, "BTN-0101");
     assert!(fault.remedy.contains(&format!("baton watch {run}")), "{fault}");
     assert_eq!(code(&fixture.propose(LogCommand::RemoveGroup { group: group() })), "BTN-0101");
@@ -330,15 +301,11 @@ fn epoch_and_run_numbers_survive_group_removal() {
     }
     assert_eq!(fixture.state.runs.len(), ENDED_RUNS_MAX);
     assert_eq!(fixture.state.runs.keys().next(), Some(&name("pom-6")));
-    fixture.start(vec![vec![transfer("1", false)]]);
+    fixture.start_steps([transfer("1", false)]);
     fixture.propose(LogCommand::RemoveGroup { group: group() });
     // Recreate the group with db2 as its primary, because a group file must name the member that was primary when the
     // group was removed.
-    fixture.propose(LogCommand::DefineGroup {
-        group: group(),
-        definition: definition(&["db2", "db1"]),
-        as_before: None,
-    });
+    fixture.define(definition(&["db2", "db1"]));
     assert_eq!(fixture.primary().1, Epoch(3));
     assert_eq!(fixture.start(vec![]), name(&format!("pom-{}", ENDED_RUNS_MAX + 7)));
 }
@@ -353,26 +320,19 @@ fn cluster_generation_only_increases() {
 #[test]
 fn group_update_never_moves_primary_role() {
     let mut fixture = EngineFixture::new();
-    let define = |fixture: &mut EngineFixture, members: &[&str]| {
-        code(&fixture.propose(LogCommand::DefineGroup {
-            group: group(),
-            definition: definition(members),
-            as_before: None,
-        }))
-        .to_owned()
-    };
+    let define = |fixture: &mut EngineFixture, members: &[&str]| code(&fixture.define(definition(members))).to_owned();
     assert_eq!(define(&mut fixture, &["db2", "db1"]), "defined");
     assert_eq!(define(&mut fixture, &["db2", "db1"]), "already");
     assert_eq!(fixture.primary(), ("db1".to_owned(), Epoch(1)));
     assert_eq!(define(&mut fixture, &["db2"]), "BTN-0113");
-    fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    fixture.start_steps([action_step("1", &["h1"])]);
     assert_eq!(define(&mut fixture, &["db1"]), "BTN-0101");
 }
 
 #[test]
 fn run_halts_when_agent_declines_task() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"])]);
     let task = fixture.task(&run, "1@h1#1");
     let fault = baton_model::outcome::Fault::new("BTN-0435", "stale.", "");
     fixture.propose(LogCommand::DeclineTask { task, fault });
@@ -397,21 +357,9 @@ fn data_loss_action_is_rejected_unless_run_is_forced() {
         let mut step = undoable("1", &["h1"]);
         force(&mut step, undo);
         let mut plan = fixture.plan(vec![vec![step]]);
-        let refused = fixture.propose(LogCommand::StartRun {
-            digest: plan.digest(),
-            plan: Box::new(plan.clone()),
-            acceptance: None,
-            cause: None,
-        });
-        assert_eq!(code(&refused), "BTN-0126");
+        assert_eq!(code(&fixture.try_start(plan.clone())), "BTN-0126");
         plan.kind = RunbookKind::Forced;
-        let started = fixture.propose(LogCommand::StartRun {
-            digest: plan.digest(),
-            plan: Box::new(plan),
-            acceptance: None,
-            cause: None,
-        });
-        let ProposalResult::Started { run } = started else { panic!("{started:?}") };
+        let run = started(fixture.try_start(plan));
         fixture.report(&run, "1@h1#1", Changed);
     }
 }

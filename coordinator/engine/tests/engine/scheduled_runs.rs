@@ -6,16 +6,13 @@ use baton_engine::{
     state::DrillFailback,
 };
 use baton_model::{
-    author::ChangeActor,
+    ids::RunId,
     outcome::TaskOutcome,
     plan::{ExecutionPlan, RunbookKind},
     time::TimeSpan,
 };
 
-use crate::{
-    fixture::{EngineFixture, action_step, code, group, name, operator, transfer},
-    golden::assert_golden,
-};
+use crate::{fixture::*, golden::assert_golden};
 
 fn plan(fixture: &EngineFixture) -> ExecutionPlan {
     fixture.plan(vec![vec![transfer("1", false)]])
@@ -28,7 +25,7 @@ fn schedule(fixture: &mut EngineFixture, seconds: u64, plan: &ExecutionPlan) -> 
 }
 
 fn scheduled_run_id(fixture: &EngineFixture) -> u64 {
-    fixture.state.groups[&group()].booking.as_ref().expect("a run is scheduled").number
+    fixture.group().booking.as_ref().expect("a run is scheduled").number
 }
 
 fn start(fixture: &mut EngineFixture, schedule_id: u64) -> ProposalResult {
@@ -46,14 +43,9 @@ fn scheduled_run_starts_once_and_records_when_it_was_scheduled() {
     let scheduled = scheduled_run_id(&fixture);
     fixture.advance_clock(60);
     let ProposalResult::Started { run } = start(&mut fixture, scheduled) else { panic!("it does not start") };
-    assert!(
-        fixture
-            .run(&run)
-            .history
-            .iter()
-            .any(|line| line.what == "started as scheduled (requested at 2023-11-14 22:13 UTC)")
-    );
-    assert_eq!(fixture.state.groups[&group()].booking, None);
+    let expected = "started as scheduled (requested at 2023-11-14 22:13 UTC)";
+    assert!(fixture.run(&run).history.iter().any(|line| line.what == expected));
+    assert_eq!(fixture.group().booking, None);
     assert_eq!(code(&start(&mut fixture, scheduled)), "BTN-0353");
 }
 
@@ -88,6 +80,11 @@ fn scheduling_rejects_forced_runs_and_past_times() {
     }
 }
 
+fn start_scheduled(fixture: &mut EngineFixture, plan: ExecutionPlan) -> RunId {
+    let (booking, digest) = (scheduled_run_id(fixture), plan.digest());
+    started(fixture.propose(LogCommand::StartBooked { booking, plan: Box::new(plan), digest }))
+}
+
 fn schedule_drill(fixture: &mut EngineFixture) -> ProposalResult {
     let back = DrillFailback { runbook: name("move"), stay: TimeSpan::from_secs(1800) };
     fixture.propose(LogCommand::BookDrill { group: group(), at: fixture.now, there: name("move"), back })
@@ -100,11 +97,11 @@ fn successful_drill_schedules_and_completes_failback() {
     assert_eq!(schedule_drill(&mut fixture), ProposalResult::Done, "a new drill replaces the scheduled one");
     let there = scheduled_run_id(&fixture);
     assert_eq!(code(&start(&mut fixture, there)), "started");
-    let back = fixture.state.groups[&group()].booking.clone().expect("the failback is scheduled");
+    let back = fixture.group().booking.clone().expect("the failback is scheduled");
     assert_eq!((back.at, back.to), (fixture.now.plus(TimeSpan::from_secs(1800)), Some(name("db1"))));
     fixture.advance_clock(1800);
     assert_eq!(code(&start(&mut fixture, back.number)), "started");
-    let group = &fixture.state.groups[&group()];
+    let group = fixture.group();
     assert_eq!((group.primary.as_str(), &group.booking), ("db1", &None));
     assert!(
         group.ended.iter().all(|run| run.drill)
@@ -119,14 +116,12 @@ fn failed_drill_schedules_no_failback() {
     schedule_drill(&mut fixture);
     let mut plan = fixture.plan(vec![vec![transfer("1", false)], vec![action_step("2", &["h1"])]]);
     plan.reason = "a drill".to_owned();
-    let (schedule_id, digest) = (scheduled_run_id(&fixture), plan.digest());
-    let started = fixture.propose(LogCommand::StartBooked { booking: schedule_id, plan: Box::new(plan), digest });
-    let ProposalResult::Started { run } = started else { panic!("{started:?}") };
+    let run = start_scheduled(&mut fixture, plan);
     fixture.report(&run, "2@h1#1", TaskOutcome::Failed);
     assert_eq!(fixture.phase(&run), "halted");
     fixture.abort(&run);
     assert!(fixture.run_to_completion());
-    assert_eq!(fixture.state.groups[&group()].booking, None);
+    assert_eq!(fixture.group().booking, None);
 }
 
 #[test]
@@ -135,15 +130,13 @@ fn running_drill_blocks_other_scheduled_runs() {
     schedule_drill(&mut fixture);
     let shown = plan(&fixture);
     let there = fixture.plan(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]);
-    let (schedule_id, digest) = (scheduled_run_id(&fixture), there.digest());
-    let started = fixture.propose(LogCommand::StartBooked { booking: schedule_id, plan: Box::new(there), digest });
-    let ProposalResult::Started { run } = started else { panic!("{started:?}") };
+    let run = start_scheduled(&mut fixture, there);
     assert_eq!(
         [code(&schedule(&mut fixture, 60, &shown)), code(&schedule_drill(&mut fixture))],
         ["BTN-0352", "BTN-0101"]
     );
     fixture.report(&run, "1@h1#1", TaskOutcome::Changed);
-    let back = fixture.state.groups[&group()].booking.as_ref().expect("the failback is scheduled");
+    let back = fixture.group().booking.as_ref().expect("the failback is scheduled");
     assert_eq!(back.to, Some(name("db1")));
 }
 
@@ -152,14 +145,12 @@ fn drill_that_succeeds_after_halting_schedules_no_failback() {
     let mut fixture = EngineFixture::new();
     schedule_drill(&mut fixture);
     let plan = fixture.plan(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]);
-    let (schedule_id, digest) = (scheduled_run_id(&fixture), plan.digest());
-    let started = fixture.propose(LogCommand::StartBooked { booking: schedule_id, plan: Box::new(plan), digest });
-    let ProposalResult::Started { run } = started else { panic!("{started:?}") };
+    let run = start_scheduled(&mut fixture, plan);
     fixture.report(&run, "1@h1#1", TaskOutcome::Failed);
     assert_eq!((fixture.phase(&run), fixture.retry(&run, None, None)), ("halted", ProposalResult::Done));
     fixture.report(&run, "1@h1#2", TaskOutcome::Changed);
     assert_eq!((fixture.phase(&run), fixture.primary().0.as_str()), ("succeeded", "db2"));
-    assert_eq!(fixture.state.groups[&group()].booking, None);
+    assert_eq!(fixture.group().booking, None);
 }
 
 #[test]
@@ -175,14 +166,14 @@ fn role_transfer_cancels_scheduled_drill_failback() {
         }
         // Move the primary role again before the scheduled failback starts. This simulates a failover after the primary
         // that the drill promoted has failed.
-        fixture.start(vec![vec![transfer("1", false)]]);
-        assert_eq!(fixture.state.groups[&group()].booking, None);
+        fixture.start_steps([transfer("1", false)]);
+        assert_eq!(fixture.group().booking, None);
     }
     let mut fixture = EngineFixture::new();
     let shown = plan(&fixture);
     schedule(&mut fixture, 60, &shown);
-    fixture.start(vec![vec![transfer("1", false)]]);
-    assert!(fixture.state.groups[&group()].booking.is_some());
+    fixture.start_steps([transfer("1", false)]);
+    assert!(fixture.group().booking.is_some());
 }
 
 #[test]
@@ -191,7 +182,7 @@ fn postponing_or_canceling_drill_suspends_automatic_drills_for_one_week() {
         let mut fixture = EngineFixture::new();
         schedule_drill(&mut fixture);
         assert_eq!(fixture.propose(command), ProposalResult::Done);
-        let group = &fixture.state.groups[&group()];
+        let group = fixture.group();
         let week = fixture.now.plus(TimeSpan::from_secs(7 * 86_400));
         assert_eq!((&group.booking, group.drill_put_off), (&None, Some(week)));
     }
@@ -199,15 +190,14 @@ fn postponing_or_canceling_drill_suspends_automatic_drills_for_one_week() {
 
 #[test]
 fn coordinator_cancels_only_automatically_scheduled_drills() {
-    let coordinator = || ChangeActor::Coordinator("c1".to_owned());
     let back = DrillFailback { runbook: name("move"), stay: TimeSpan::from_secs(1800) };
     let mut fixture = EngineFixture::new();
     for (who, expected) in [(coordinator(), "done"), (operator("anna"), "already")] {
         let drill = LogCommand::BookDrill { group: group(), at: fixture.now, there: name("move"), back: back.clone() };
         fixture.propose_as(who, "", None, drill);
-        let answer = fixture.propose_as(coordinator(), "", None, LogCommand::Unbook { group: group() });
+        let answer = fixture.propose_as_leader(LogCommand::Unbook { group: group() });
         assert_eq!(code(&answer), expected);
-        assert_eq!(fixture.state.groups[&group()].drill_put_off, None);
+        assert_eq!(fixture.group().drill_put_off, None);
     }
 }
 

@@ -10,7 +10,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, action_step, code, definition, name, transfer, undoable};
+use crate::fixture::*;
 
 /// `web` depends on `api`, and `api` on `db`. `mail` is unrelated.
 const GROUPS: [(&str, &[&str]); 4] = [("db", &[]), ("mail", &[]), ("api", &["db"]), ("web", &["api"])];
@@ -31,12 +31,10 @@ impl Site {
     fn request(&self, on_failure: StepFailurePolicy) -> SiteMoveStart {
         let runs = GROUPS.map(|(group, dependencies)| {
             let stop = PlanStep { on_failure, ..undoable("stop", &["h1"]) };
-            let steps = [action_step("check", &["h1"]), stop, transfer("move", false), action_step("start", &["h1"])];
+            let steps =
+                [acting("check", "h1", "exec.check"), stop, transfer("move", false), action_step("start", &["h1"])];
             let mut plan = ExecutionPlan { group: name(group), ..self.0.plan(steps.map(|step| vec![step]).into()) };
             plan.stages[0].precheck = true;
-            if let baton_model::plan::StepOperation::Act { tasks } = &mut plan.stages[0].steps[0].work {
-                tasks[0].action = "exec.check".to_owned();
-            }
             let dependencies = dependencies.iter().map(|other| (name(other), name("db2"))).collect();
             SiteMoveRun { digest: plan.digest(), plan, acceptance: None, dependencies, drill: None }
         });

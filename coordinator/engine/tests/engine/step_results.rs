@@ -11,16 +11,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use crate::fixture::{EngineFixture, action_step, code, group, step_with};
-
-fn with_action(mut step: PlanStep, action: &str, params: Value) -> PlanStep {
-    let StepOperation::Act { tasks } = &mut step.work else { panic!("an action") };
-    for task in tasks {
-        (task.action, task.params) = (action.to_owned(), params.clone());
-        task.deferred = params.to_string().contains("${");
-    }
-    step
-}
+use crate::fixture::*;
 
 fn registers(mut step: PlanStep, name: &str) -> PlanStep {
     step.register = Some(name.to_owned());
@@ -33,7 +24,7 @@ fn skipped_step_does_not_overwrite_result_of_earlier_step() {
         let mut fixture = EngineFixture::at_level(level);
         let mut other = registers(action_step("2", &["h2"]), "found");
         other.condition = StepCondition::Never("input.mode == 'b'".to_owned());
-        let run = fixture.start(vec![vec![registers(action_step("1", &["h1"]), "found")], vec![other]]);
+        let run = fixture.start_steps([registers(action_step("1", &["h1"]), "found"), other]);
         fixture.report_data(&run, "1@h1#1", Unchanged, json!({ "n": 1 }));
         assert_eq!(fixture.phase(&run), "succeeded");
         fixture.run(&run).registered["found"].clone()
@@ -70,13 +61,13 @@ fn task_whose_work_was_already_done_reuses_earlier_result() {
         fixture.report_data(&run, "1@h1#1", outcome, data);
         assert_eq!(fixture.due().orders[0].params["argv"][1], "code 3", "time {time}");
         fixture.report(&run, "2@h2#1", Changed);
-        assert_eq!(fixture.state.groups[&group()].facts["made"], json!({ "exit_code": 3 }), "time {time}");
+        assert_eq!(fixture.group().facts["made"], json!({ "exit_code": 3 }), "time {time}");
     }
     // A task with different parameters must not reuse the result of the earlier runs.
     let run = fixture.start(steps("/other"));
     fixture.report(&run, "1@h1#1", Unchanged);
     assert!(fixture.halt_reason(&run).contains("made is null"), "{}", fixture.halt_reason(&run));
-    assert_eq!(fixture.state.groups[&group()].facts["made"], json!({ "exit_code": 3 }));
+    assert_eq!(fixture.group().facts["made"], json!({ "exit_code": 3 }));
 }
 
 #[test]
@@ -92,12 +83,12 @@ fn stored_step_result_keeps_old_value_when_host_reports_nothing() {
         fixture.report_data(&run, "1@h1#1", Unchanged, of_h1);
         fixture.report_data(&run, "1@h2#1", Changed, of_h2);
     }
-    assert_eq!(fixture.state.groups[&group()].facts["ended"], json!({ "h1": [7], "h2": [9] }));
-    let revision = fixture.state.groups[&group()].revision;
+    assert_eq!(fixture.group().facts["ended"], json!({ "h1": [7], "h2": [9] }));
+    let revision = fixture.group().revision;
     let run = fixture.start(step());
     fixture.report(&run, "1@h1#1", Unchanged);
     fixture.report(&run, "1@h2#1", Unchanged);
-    assert_eq!(fixture.state.groups[&group()].revision, revision, "no plan is out of date because of it");
+    assert_eq!(fixture.group().revision, revision, "no plan is out of date because of it");
 }
 
 #[test]
@@ -106,7 +97,7 @@ fn stored_step_result_keeps_value_of_skipped_host() {
     let start = |fixture: &mut EngineFixture, hosts: &[&str]| {
         let mut step = action_step("1", hosts);
         (step.keep, step.unreachable) = (Some("place".to_owned()), UnreachableHostPolicy::Skip);
-        fixture.start(vec![vec![step]])
+        fixture.start_steps([step])
     };
     let run = start(&mut fixture, &["h1", "h2", "h3"]);
     for host in ["h1", "h2", "h3"] {
@@ -117,7 +108,7 @@ fn stored_step_result_keeps_value_of_skipped_host() {
     fixture.propose(LogCommand::SkipUnreachable { task, evidence: "no session".to_owned(), at_rest: false });
     fixture.report_data(&run, "1@h1#1", Changed, json!("h1/2"));
     assert_eq!(fixture.phase(&run), "succeeded");
-    assert_eq!(fixture.state.groups[&group()].facts["place"], json!({ "h1": "h1/2", "h2": "h2/1" }));
+    assert_eq!(fixture.group().facts["place"], json!({ "h1": "h1/2", "h2": "h2/1" }));
 }
 
 /// A failover records a reason for removing the old primary from replication. Here the reason's template includes the
@@ -130,11 +121,10 @@ fn role_transfer_succeeds_even_if_its_reason_text_references_missing_result() {
         last.unreachable = UnreachableHostPolicy::Skip;
         let text = "it had applied ${last.rows[0].lsn}".to_owned();
         let because = Some(PlanDisplayText { text, deferred: true });
-        let run = fixture
-            .start(vec![vec![last], vec![step_with("2", StepOperation::Transfer { detach_old: true, because })]]);
+        let run = fixture.start_steps([last, step_with("2", StepOperation::Transfer { detach_old: true, because })]);
         let task = fixture.task(&run, "1@h1#1");
         fixture.propose(LogCommand::SkipUnreachable { task, evidence: "no session".to_owned(), at_rest: false });
-        (fixture.phase(&run), fixture.state.groups[&group()].standings.get("db1").cloned())
+        (fixture.phase(&run), fixture.group().standings.get("db1").cloned())
     };
     let (phase, status) = moved(4);
     assert_eq!(phase, "succeeded");
@@ -149,7 +139,7 @@ fn confirmation_prompt_is_rendered_at_step_start_and_recorded() {
     let mut asks = step_with("2", StepOperation::Confirm { text });
     asks.name = "Lag ${found.h}".to_owned();
     let find = |id| registers(action_step(id, &["h1"]), "found");
-    let run = fixture.start(vec![vec![find("1")], vec![asks], vec![find("3")]]);
+    let run = fixture.start_steps([find("1"), asks, find("3")]);
     fixture.report_data(&run, "1@h1#1", Unchanged, json!({ "h": 7 }));
     let confirm = LogCommand::ConfirmStep { run: run.clone(), step: baton_model::ids::StepId("2".to_owned()) };
     fixture.propose(confirm);
@@ -175,21 +165,20 @@ fn saved_step_result_is_available_to_later_steps() {
     let mut never = action_step("3", &["h3"]);
     never.condition = StepCondition::Deferred("found.rows > 100".to_owned());
     (never.keep, never.register) = (Some("found".to_owned()), Some("other".to_owned()));
-    let run = fixture.start(vec![vec![register_step], vec![change], vec![never]]);
+    let run = fixture.start_steps([register_step, change, never]);
     fixture.report_data(&run, "1@h1#1", Unchanged, json!({ "rows": 7, "text": "${not.read.again}" }));
     let order = fixture.due().orders.remove(0);
     assert_eq!(order.params, json!({ "name": "${not.read.again} on h2" }));
     fixture.report(&run, "2@h2#1", Changed);
     assert_eq!(fixture.phase(&run), "succeeded");
-    assert_eq!(fixture.state.groups[&group()].facts["found"]["rows"], 7, "a skipped step keeps the stored value");
+    assert_eq!(fixture.group().facts["found"]["rows"], 7, "a skipped step keeps the stored value");
     assert_eq!(fixture.run(&run).registered["other"], Value::Null);
 }
 
 #[test]
 fn unevaluable_condition_halts_run_until_skipped() {
     let mut fixture = EngineFixture::new();
-    let mut step = action_step("1", &["h1"]);
-    step.condition = StepCondition::Deferred("missing.thing".to_owned());
+    let step = PlanStep { condition: StepCondition::Deferred("missing.thing".to_owned()), ..action_step("1", &["h1"]) };
     let run = fixture.start(vec![vec![action_step("2", &["h2"]), step]]);
     assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""));
     assert_eq!(fixture.retry(&run, None, None), ProposalResult::Done);
@@ -200,22 +189,15 @@ fn unevaluable_condition_halts_run_until_skipped() {
 
 /// Builds a step whose parameters can be evaluated on h2 only.
 fn without_a_value_on_h1(id: &str) -> PlanStep {
-    let mut step = action_step(id, &["h1", "h2"]);
-    let StepOperation::Act { tasks } = &mut step.work else { unreachable!("an action") };
-    for task in tasks {
-        task.deferred = true;
-        task.params = json!({ "port": "${found.ports[host.name]}" });
-    }
-    step
+    with_action(action_step(id, &["h1", "h2"]), "service.stop", json!({ "port": "${found.ports[host.name]}" }))
 }
 
 #[test]
 fn operator_can_skip_only_the_host_with_unresolvable_parameters() {
     let mut fixture = EngineFixture::new();
     fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
-    let mut finds = action_step("1", &["h3"]);
-    finds.register = Some("found".to_owned());
-    let run = fixture.start(vec![vec![finds], vec![without_a_value_on_h1("2")], vec![action_step("3", &["h3"])]]);
+    let finds = registers(action_step("1", &["h3"]), "found");
+    let run = fixture.start_steps([finds, without_a_value_on_h1("2"), action_step("3", &["h3"])]);
     fixture.report_data(&run, "1@h3#1", Changed, json!({ "ports": { "h2": 5432 } }));
     assert_eq!(fixture.phase(&run), "halted");
     assert_eq!(code(&fixture.skip(&run, Some("2"), Some("h3"))), "BTN-0119", "h3 is not a host of the step");
@@ -228,9 +210,8 @@ fn operator_can_skip_only_the_host_with_unresolvable_parameters() {
 #[test]
 fn skipping_one_host_skips_whole_step_below_feature_level_2() {
     let mut fixture = EngineFixture::at_level(1);
-    let mut finds = action_step("1", &["h3"]);
-    finds.register = Some("found".to_owned());
-    let run = fixture.start(vec![vec![finds], vec![without_a_value_on_h1("2")], vec![action_step("3", &["h3"])]]);
+    let finds = registers(action_step("1", &["h3"]), "found");
+    let run = fixture.start_steps([finds, without_a_value_on_h1("2"), action_step("3", &["h3"])]);
     fixture.report_data(&run, "1@h3#1", Changed, json!({ "ports": { "h2": 5432 } }));
 
     assert_eq!(fixture.skip(&run, Some("2"), Some("h1")), ProposalResult::Done);
@@ -241,8 +222,7 @@ fn skipping_one_host_skips_whole_step_below_feature_level_2() {
 fn skipping_one_host_does_not_restart_failed_step() {
     let mut fixture = EngineFixture::new();
     fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
-    let mut finds = action_step("1", &["h3"]);
-    finds.register = Some("found".to_owned());
+    let finds = registers(action_step("1", &["h3"]), "found");
     let mut fails = without_a_value_on_h1("2");
     fails.on_failure = StepFailurePolicy::Continue;
     let run = fixture.start(vec![vec![finds], vec![action_step("3", &["h3"]), fails]]);
@@ -258,12 +238,12 @@ fn oversized_step_result_fails_step_and_is_not_stored() {
     let hosts: Vec<String> = (0..STEP_RESULT_BYTES_MAX / DATA_BYTES_MAX + 2).map(|n| format!("n{n}")).collect();
     let mut step = action_step("1", &hosts.iter().map(String::as_str).collect::<Vec<_>>());
     (step.register, step.keep) = (Some("all".to_owned()), Some("all".to_owned()));
-    let run = fixture.start(vec![vec![step]]);
+    let run = fixture.start_steps([step]);
     for host in &hosts {
         fixture.report_data(&run, &format!("1@{host}#1"), Changed, json!("x".repeat(DATA_BYTES_MAX - 2)));
     }
     assert!(fixture.halt_reason(&run).contains("exceeds the limit of 262144"));
-    assert!(fixture.state.groups[&group()].facts.is_empty());
+    assert!(fixture.group().facts.is_empty());
     fixture.skip(&run, None, None);
     assert_eq!(fixture.phase(&run), "succeeded");
     let task = fixture.task(&run, "1@n1#1");

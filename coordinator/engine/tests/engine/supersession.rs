@@ -9,12 +9,12 @@ use baton_model::{
     group::Lease,
     ids::{HostName, RunId},
     outcome::TaskOutcome::{Changed, Failed, Unchanged},
-    plan::{ExecutionPlan, PlanStep, RunbookKind, StepOperation},
+    plan::{ExecutionPlan, PlanStep, RunbookKind},
     time::TimeSpan,
 };
 use serde_json::json;
 
-use crate::{fixture::*, owed_steps::owed, repairs::started};
+use crate::{fixture::*, owed_steps::owed};
 
 /// `h1` belongs to the primary, `h2` to the standby, and `h3` is shared.
 fn plan(fixture: &EngineFixture, kind: RunbookKind, steps: Vec<PlanStep>) -> ExecutionPlan {
@@ -23,13 +23,9 @@ fn plan(fixture: &EngineFixture, kind: RunbookKind, steps: Vec<PlanStep>) -> Exe
     plan
 }
 
-fn start(fixture: &mut EngineFixture, plan: ExecutionPlan) -> ProposalResult {
-    fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None })
-}
-
 fn try_run(fixture: &mut EngineFixture, kind: RunbookKind, steps: Vec<PlanStep>) -> ProposalResult {
     let plan = supersession::for_operator(&fixture.state, plan(fixture, kind, steps), |_| true);
-    start(fixture, plan)
+    fixture.try_start(plan)
 }
 
 fn switchover(fixture: &mut EngineFixture) -> RunId {
@@ -39,14 +35,6 @@ fn switchover(fixture: &mut EngineFixture) -> RunId {
 
 fn try_failover(fixture: &mut EngineFixture) -> ProposalResult {
     try_run(fixture, RunbookKind::Forced, vec![transfer("1", true), acting("promote", "h2", "exec.run")])
-}
-
-fn acting(id: &str, host: &str, action: &str) -> PlanStep {
-    let mut step = action_step(id, &[host]);
-    if let StepOperation::Act { tasks } = &mut step.work {
-        tasks[0].action = action.to_owned();
-    }
-    step
 }
 
 fn describe_steps(fixture: &EngineFixture, run: &RunId) -> String {
@@ -79,7 +67,7 @@ fn only_failover_that_names_run_supersedes_it() {
     let first = switchover(&mut fixture);
     let unnamed = plan(&fixture, RunbookKind::Forced, vec![transfer("1", true)]);
     let planned = ExecutionPlan { kind: RunbookKind::Planned, supersedes: Some(first), ..unnamed.clone() };
-    assert_eq!([unnamed, planned].map(|plan| code(&start(&mut fixture, plan)).to_owned()), ["BTN-0101"; 2]);
+    assert_eq!([unnamed, planned].map(|plan| code(&fixture.try_start(plan)).to_owned()), ["BTN-0101"; 2]);
 }
 
 #[test]
@@ -234,7 +222,7 @@ fn supersede_after(step: PlanStep) -> (EngineFixture, RunId) {
 }
 
 fn owed_names(fixture: &EngineFixture) -> Vec<String> {
-    let steps = fixture.state.groups[&group()].owed.iter().flat_map(|owed| owed.steps());
+    let steps = fixture.group().owed.iter().flat_map(|owed| owed.steps());
     steps.map(|step| step.name.clone()).collect()
 }
 
@@ -282,7 +270,7 @@ fn skipped_start_outlasts_unrelated_run_and_move() {
     for (kind, step, left) in runs {
         started(try_run(&mut fixture, kind, vec![step]));
         assert!(fixture.run_to_completion());
-        assert_eq!(fixture.state.groups[&group()].skipped.len(), left);
+        assert_eq!(fixture.group().skipped.len(), left);
     }
 }
 
@@ -385,12 +373,11 @@ fn target_keeps_confirmation_of_lease_only_if_role_moves() {
         let holders = [("db1", "h1"), ("db2", "h2")].map(|(member, host)| (name(member), [name(host)].into()));
         let lease = Lease { lasts: TimeSpan::from_secs(10), stop_within: TimeSpan::from_secs(2) };
         let lease = Some(GroupLeaseSettings { lease, holders: holders.into() });
-        let definition = GroupDefinition { lease, ..definition(&["db1", "db2"]) };
-        fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+        fixture.define(GroupDefinition { lease, ..definition(&["db1", "db2"]) });
         let (epoch, index) = (fixture.primary().1, Some(fixture.state.index));
         let confirm = LogCommand::RecordHolding { group: group(), host: name("h2"), epoch, index };
         assert_eq!(code(&fixture.propose(confirm.clone())), "already", "no run moves the role there");
-        let run = fixture.start(vec![vec![transfer("1", false)]]);
+        let run = fixture.start_steps([transfer("1", false)]);
         assert_eq!(code(&fixture.propose(confirm)), "done");
         let wait = fixture.due().leases.remove(0);
         let end = LogCommand::EndLease {
@@ -401,6 +388,6 @@ fn target_keeps_confirmation_of_lease_only_if_role_moves() {
             how: String::new(),
         };
         fixture.propose(if moves { end } else { LogCommand::AbortRun { run } });
-        assert_eq!(fixture.state.groups[&group()].holding.len(), usize::from(moves));
+        assert_eq!(fixture.group().holding.len(), usize::from(moves));
     }
 }

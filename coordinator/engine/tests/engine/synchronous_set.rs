@@ -10,13 +10,13 @@ use baton_model::{
     group::Lease,
     ids::RunId,
     outcome::TaskOutcome::{Changed, Failed},
-    plan::{ExecutionPlan, PlanDisplayText, PlanStep, RunbookKind, StepFailurePolicy, StepOperation},
+    plan::{ExecutionPlan, PlanStep, RunbookKind, StepFailurePolicy},
     time::TimeSpan,
 };
 use serde_json::{Value, json};
 
 use crate::fixture::*;
-use crate::repairs::{start_failover, started, with_repairs};
+use crate::repairs::{start_failover, with_repairs};
 use crate::samples::data_loss_estimate;
 
 mod discard_permits;
@@ -39,22 +39,14 @@ fn with_replicated_group(mut fixture: EngineFixture, fencing: &str, min: u8) -> 
         lease: Some(GroupLeaseSettings { lease, holders: [(name("db1"), [name("h1")].into())].into() }),
         ..with_repairs(definition(&["db1", "db2", "db3"]))
     };
-    assert_eq!(
-        code(&fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None })),
-        "defined"
-    );
+    assert_eq!(code(&fixture.define(definition)), "defined");
     change_set(&mut fixture, json!({}), &["h2", "h3"]);
     assert_eq!(recorded_set(&fixture), "1 of h2 h3");
     fixture
 }
 
 fn replica_step(id: &str, action: &str, hosts: &[&str], params: Value) -> PlanStep {
-    let mut step = action_step(id, hosts);
-    let StepOperation::Act { tasks } = &mut step.work else { panic!("action_step builds an action step") };
-    for task in tasks {
-        (task.action, task.params) = (action.to_owned(), params.clone());
-    }
-    step
+    with_action(action_step(id, hosts), action, params)
 }
 
 /// A step that may fail on any host.
@@ -75,7 +67,7 @@ fn stopped(offset: u64) -> Option<Value> {
 }
 
 fn replication(fixture: &EngineFixture) -> &ReplicationState {
-    &fixture.state.groups[&group()].replication
+    &fixture.group().replication
 }
 
 /// Formats the set, such as `1 of h2 h3`.
@@ -111,7 +103,7 @@ fn apply_setting(fixture: &mut EngineFixture) {
 fn begin_change(fixture: &mut EngineFixture, params: Value, streaming: &[&str]) -> RunId {
     let primary = fixture.primary().0.replace("db", "h");
     let set = replica_step("2", "replica.set_synchronous", &[&primary], params);
-    let run = fixture.start(vec![vec![query_step("1", "replica.status", &HOSTS)], vec![set]]);
+    let run = fixture.start_steps([query_step("1", "replica.status", &HOSTS), set]);
     for host in HOSTS {
         let state = match host == primary {
             true => json!({ "is_primary": true, "downstreams": HOSTS }),
@@ -320,9 +312,7 @@ fn proof_from_old_primary_still_waits_for_lease() {
 #[test]
 fn detached_member_leaves_set_and_does_not_block_failover() {
     let mut fixture = replicated("quorum", 0);
-    let because = PlanDisplayText { text: "it stopped replicating".to_owned(), deferred: false };
-    fixture
-        .start(vec![vec![step_with("1", StepOperation::Detach { member: name("db3"), because, maintenance: false })]]);
+    fixture.start_steps([detach("1", "db3", "it stopped replicating")]);
     change_set(&mut fixture, json!({}), &["h2", "h3"]);
     assert_eq!(recorded_set(&fixture), "1 of h2");
     fail_over(&mut fixture, &[("h2", stopped(120))]);
@@ -335,7 +325,7 @@ fn automatic_failover_without_proof_ends_and_stays_armed() {
     let run = start_failover(&mut fixture, failover_stages(&["h2"], "replica.promote"));
     answer(&mut fixture, "h2", stopped(120));
     assert_eq!(fixture.phase(&run), "aborted");
-    assert!(fixture.state.groups[&group()].automatic.limited.is_none());
+    assert!(fixture.group().automatic.limited.is_none());
 }
 
 #[test]
@@ -345,7 +335,7 @@ fn forced_failover_flags_members_until_they_replicate() {
     assert_eq!(possibly_diverged(&fixture), ["db1", "db3"]);
     change_set(&mut fixture, json!({}), &["h3"]);
     assert_eq!(possibly_diverged(&fixture), ["db1"]);
-    fixture.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
+    fixture.start_steps([rejoin_step("1", "db1")]);
     assert!(possibly_diverged(&fixture).is_empty());
 }
 
@@ -357,7 +347,7 @@ fn redefine_h1(fixture: &mut EngineFixture, original: &GroupDefinition, member: 
     rule.hosts.extend(member.map(|member| (name(member), name("h1"))));
     definition.members = rule.hosts.keys().cloned().collect();
 
-    let result = fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    let result = fixture.define(definition);
     assert_eq!(code(&result), "defined");
 }
 
@@ -476,7 +466,7 @@ fn promotion_skips_timeline_of_unreported_promotion() {
     let mut fixture = replicated("quorum", 0);
     restart_primary(&mut fixture, 120, 110);
     assert_eq!(ordered(&fixture, "last_timeline"), 1);
-    let run = fixture.state.groups[&group()].open_run.clone().expect("the promotion is due");
+    let run = fixture.group().open_run.clone().expect("the promotion is due");
     answer(&mut fixture, "h1", None);
     fixture.abort(&run);
     fail_over(&mut fixture, &[("h2", stopped(120)), ("h3", stopped(110))]);

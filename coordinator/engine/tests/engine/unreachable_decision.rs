@@ -12,11 +12,7 @@ use crate::fixture::*;
 /// Starts a run that has stopped a service on h1, and is waiting for h2.
 fn waiting_for_h2(level: u32) -> (EngineFixture, RunId) {
     let mut fixture = EngineFixture::at_level(level);
-    let run = fixture.start(vec![
-        vec![undoable("1", &["h1"])],
-        vec![action_step("2", &["h2"])],
-        vec![action_step("3", &["h3"])],
-    ]);
+    let run = fixture.start_steps([undoable("1", &["h1"]), action_step("2", &["h2"]), action_step("3", &["h3"])]);
     fixture.report(&run, "1@h1#1", Changed);
     (fixture, run)
 }
@@ -48,7 +44,7 @@ fn undo_on_unreachable_host_is_left_for_catch_up() {
     fixture.acknowledge(&run, "h2");
     give_up(&mut fixture, &run, "1/undo@h1#1");
     assert!(fixture.halt_reason(&run).contains("not undone: 1/undo on h1"));
-    let skipped = &fixture.state.groups[&group()].skipped[&name::<baton_model::ids::HostName>("h1")];
+    let skipped = &fixture.group().skipped[&name::<baton_model::ids::HostName>("h1")];
     assert_eq!(Vec::from_iter(skipped.tasks.iter().map(|task| task.action.as_str())), ["service.start"]);
 }
 
@@ -79,7 +75,7 @@ fn override_of_check_that_abort_does_not_reach_is_refused() {
         from: 1,
         guard: Some("alive".to_owned()),
     };
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![step_with("2", check)]]);
+    let run = fixture.start_steps([action_step("1", &["h1"]), step_with("2", check)]);
     fixture.abort(&run);
     let result = fixture.propose(LogCommand::OverrideGuard { run, guard: "alive".to_owned() });
     assert!(

@@ -7,15 +7,15 @@ use baton_engine::{
 use baton_model::{
     ids::TaskId,
     outcome::TaskOutcome::{Changed, Failed, Unknown},
-    plan::UnreachableHostPolicy,
+    plan::{PlanStep, UnreachableHostPolicy},
 };
 
-use crate::fixture::{EngineFixture, action_step, code};
+use crate::fixture::*;
 
 #[test]
 fn abort_completes_when_dead_host_never_acknowledges_cancellation() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"])]);
     fixture.abort(&run);
     assert_eq!(fixture.phase(&run), "aborting");
     fixture.advance_clock(119);
@@ -29,7 +29,7 @@ fn abort_completes_when_dead_host_never_acknowledges_cancellation() {
 #[test]
 fn expired_task_has_unknown_outcome_until_late_report() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"])]);
     let task = fixture.task(&run, "1@h1#1");
     fixture.advance_clock(89);
     assert_eq!(
@@ -60,9 +60,8 @@ fn expired_task_has_unknown_outcome_until_late_report() {
 fn dispatched_task_gets_longer_timeout_if_step_skips_unreachable_hosts() {
     let mut fixture = EngineFixture::at_level(1);
     fixture.state.level = FeatureLevel(3);
-    let mut step = action_step("1", &["h1"]);
-    step.unreachable = UnreachableHostPolicy::Skip;
-    let run = fixture.start(vec![vec![step]]);
+    let step = PlanStep { unreachable: UnreachableHostPolicy::Skip, ..action_step("1", &["h1"]) };
+    let run = fixture.start_steps([step]);
     let task = fixture.task(&run, "1@h1#1");
     fixture.propose(LogCommand::RecordDispatch { tasks: vec![task.clone()] });
     fixture.advance_clock(105);
@@ -77,7 +76,7 @@ fn dispatched_task_gets_longer_timeout_if_step_skips_unreachable_hosts() {
 #[test]
 fn attempt_with_unknown_outcome_is_canceled_before_retry() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let run = fixture.start_steps([action_step("1", &["h1"])]);
     fixture.report(&run, "1@h1#1", Unknown);
     fixture.retry(&run, None, None);
     assert_eq!((fixture.orders().as_str(), fixture.due().fences.len()), ("", 1));
@@ -89,9 +88,8 @@ fn attempt_with_unknown_outcome_is_canceled_before_retry() {
 #[test]
 fn unreachable_host_is_skipped_only_if_step_allows() {
     let mut fixture = EngineFixture::new();
-    let mut step = action_step("1", &["h1"]);
-    step.unreachable = UnreachableHostPolicy::Skip;
-    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h2"])]]);
+    let step = PlanStep { unreachable: UnreachableHostPolicy::Skip, ..action_step("1", &["h1"]) };
+    let run = fixture.start_steps([step, action_step("2", &["h2"])]);
     let evidence = "2 of 3".to_owned();
     let task = fixture.task(&run, "1@h1#1");
     let command = LogCommand::SkipUnreachable { task, evidence: evidence.clone(), at_rest: false };
@@ -104,9 +102,8 @@ fn unreachable_host_is_skipped_only_if_step_allows() {
 #[test]
 fn step_that_skips_unreachable_host_still_runs_on_others() {
     let mut fixture = EngineFixture::new();
-    let mut step = action_step("1", &["h1", "h2"]);
-    step.unreachable = UnreachableHostPolicy::Skip;
-    let run = fixture.start(vec![vec![step]]);
+    let step = PlanStep { unreachable: UnreachableHostPolicy::Skip, ..action_step("1", &["h1", "h2"]) };
+    let run = fixture.start_steps([step]);
 
     let task = fixture.task(&run, "1@h1#1");
     fixture.propose(LogCommand::SkipUnreachable { task, evidence: "2 of 3".to_owned(), at_rest: false });
@@ -118,9 +115,8 @@ fn step_that_skips_unreachable_host_still_runs_on_others() {
 #[test]
 fn unreachable_host_is_skipped_only_after_its_task_has_stopped() {
     let mut fixture = EngineFixture::new();
-    let mut step = action_step("1", &["h1"]);
-    step.unreachable = UnreachableHostPolicy::Skip;
-    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h2"])]]);
+    let step = PlanStep { unreachable: UnreachableHostPolicy::Skip, ..action_step("1", &["h1"]) };
+    let run = fixture.start_steps([step, action_step("2", &["h2"])]);
     let first = fixture.task(&run, "1@h1#1");
     assert_eq!(fixture.propose(LogCommand::RecordDispatch { tasks: vec![first.clone()] }), ProposalResult::Done);
     assert_eq!(fixture.propose(LogCommand::RecordDispatch { tasks: vec![first.clone()] }), ProposalResult::Already);
@@ -140,9 +136,8 @@ fn unreachable_host_is_skipped_only_after_its_task_has_stopped() {
 
     let run = {
         fixture.report(&run, "2@h2#1", Changed);
-        let mut step = action_step("1", &["h1"]);
-        step.unreachable = UnreachableHostPolicy::Skip;
-        fixture.start(vec![vec![step]])
+        let step = PlanStep { unreachable: UnreachableHostPolicy::Skip, ..action_step("1", &["h1"]) };
+        fixture.start_steps([step])
     };
     let task = fixture.task(&run, "1@h1#1");
     assert_eq!(fixture.propose(LogCommand::RecordDispatch { tasks: vec![task.clone()] }), ProposalResult::Done);

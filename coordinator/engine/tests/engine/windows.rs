@@ -13,7 +13,7 @@ use baton_model::{
 };
 use serde_json::json;
 
-use crate::fixture::{EngineFixture, action_step, code, operator, step_with, transfer, undoable};
+use crate::fixture::*;
 
 /// The test clock's start time, in Unix seconds.
 pub const BEGIN: u64 = 1_700_000_000;
@@ -41,12 +41,8 @@ fn verdict(fixture: &EngineFixture, run: &RunId, step: &str) -> StepStatus {
 }
 
 fn override_window(fixture: &mut EngineFixture, run: &RunId, why: &str) -> ProposalResult {
-    fixture.propose_as(
-        operator("ana"),
-        why,
-        None,
-        LogCommand::OverrideGuard { run: run.clone(), guard: "window".to_owned() },
-    )
+    let command = LogCommand::OverrideGuard { run: run.clone(), guard: "window".to_owned() };
+    fixture.propose_as(operator("ana"), why, None, command)
 }
 
 #[test]
@@ -85,8 +81,7 @@ fn step_waits_until_coordinators_confirm_maintenance_window_is_open() {
 #[test]
 fn skipping_one_host_leaves_others_waiting_for_maintenance_window() {
     let mut fixture = EngineFixture::new();
-    let run = fixture
-        .start(vec![vec![within(action_step("1", &["h1", "h2"]), &[(100, 200)])], vec![action_step("2", &["h3"])]]);
+    let run = fixture.start_steps([within(action_step("1", &["h1", "h2"]), &[(100, 200)]), action_step("2", &["h3"])]);
     assert_eq!(fixture.skip(&run, Some("1"), Some("h1")), ProposalResult::Done);
     assert_eq!((verdict(&fixture, &run, "1"), fixture.orders().as_str()), (StepStatus::AwaitsWindow, ""));
     fixture.advance_clock(100);
@@ -96,8 +91,7 @@ fn skipping_one_host_leaves_others_waiting_for_maintenance_window() {
     let run = {
         fixture.report(&run, "1@h2#1", Changed);
         fixture.report(&run, "2@h3#1", Changed);
-        fixture
-            .start(vec![vec![within(action_step("1", &["h1", "h2"]), &[(500, 600)])], vec![action_step("2", &["h3"])]])
+        fixture.start_steps([within(action_step("1", &["h1", "h2"]), &[(500, 600)]), action_step("2", &["h3"])])
     };
     fixture.skip(&run, Some("1"), Some("h1"));
     fixture.skip(&run, Some("1"), Some("h2"));
@@ -121,13 +115,8 @@ fn skipping_host_in_one_step_leaves_other_steps_unchanged() {
 fn step_skipped_on_all_hosts_stops_waiting_for_maintenance_window() {
     let mut fixture = EngineFixture::new();
     let without_a_value = |id| {
-        let mut step = within(action_step(id, &["h1", "h2"]), &[(0, 50), (500, 600)]);
-        let StepOperation::Act { tasks } = &mut step.work else { unreachable!("an action") };
-        for task in tasks {
-            task.deferred = true;
-            task.params = json!({ "port": "${nothing.there}" });
-        }
-        step
+        let step = with_action(action_step(id, &["h1", "h2"]), "service.stop", json!({ "port": "${nothing.there}" }));
+        within(step, &[(0, 50), (500, 600)])
     };
     let run = fixture.start(vec![vec![without_a_value("1"), without_a_value("2")], vec![action_step("3", &["h3"])]]);
     fixture.open_window(&run, 0, &[0, 0, 0]);
@@ -160,7 +149,7 @@ fn maintenance_window_opens_only_when_majority_of_coordinator_clocks_agree() {
         (99, &[20, 20, 20], false),
     ] {
         let mut fixture = EngineFixture::new();
-        let run = fixture.start(vec![vec![within(action_step("1", &["h1"]), &[(100, 200)])]]);
+        let run = fixture.start_steps([within(action_step("1", &["h1"]), &[(100, 200)])]);
         fixture.advance_clock(at);
         let answer = fixture.open_window(&run, 0, off);
         assert_eq!((answer == ProposalResult::Done, fixture.orders() == "1@h1#1"), (opens, opens), "{at} {off:?}");
@@ -195,8 +184,7 @@ fn maintenance_window_override_applies_to_all_steps_of_run() {
     };
     let mut plan = fixture.plan(steps());
     plan.overrides.insert("window".to_owned(), "the manager said so".to_owned());
-    let command = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    let ProposalResult::Started { run } = fixture.propose(command) else { panic!("not started") };
+    let run = started(fixture.try_start(plan));
     assert_eq!(fixture.orders(), "1@h1#1");
     fixture.report(&run, "1@h1#1", Changed);
     fixture.report(&run, "2@h1#1", Changed);
@@ -215,7 +203,7 @@ fn maintenance_window_override_applies_to_all_steps_of_run() {
     assert_eq!((event.author.why.as_str(), &event.author.who), ("the manager said so", &operator("ana")));
     fixture.report(&run, "2@h1#1", Changed);
     assert_eq!(code(&override_window(&mut fixture, &run, "too late")), "BTN-0127");
-    let other = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let other = fixture.start_steps([action_step("1", &["h1"])]);
     assert_eq!(code(&override_window(&mut fixture, &other, "no window")), "BTN-0138");
 }
 
@@ -227,12 +215,7 @@ fn step_waiting_for_maintenance_window_can_be_skipped_or_aborted() {
     let mut find = undoable("1", &["h1"]);
     find.register = Some("found".to_owned());
     let confirmation = within(step_with("3", StepOperation::Confirm { text: "ready?".to_owned() }), &[(100, 200)]);
-    let run = fixture.start(vec![
-        vec![find],
-        vec![never],
-        vec![confirmation],
-        vec![within(transfer("4", false), &[(100, 200)])],
-    ]);
+    let run = fixture.start_steps([find, never, confirmation, within(transfer("4", false), &[(100, 200)])]);
     fixture.report_data(&run, "1@h1#1", Changed, json!(8));
     assert!(
         matches!(verdict(&fixture, &run, "2"), StepStatus::Skipped { .. }),
@@ -280,7 +263,7 @@ fn retried_step_that_never_started_waits_for_maintenance_window_again() {
 #[test]
 fn waiting_step_reports_when_maintenance_window_never_opens_again() {
     let mut fixture = EngineFixture::new();
-    let run = fixture.start(vec![vec![within(action_step("1", &["h1"]), &[(100, 200)])]]);
+    let run = fixture.start_steps([within(action_step("1", &["h1"]), &[(100, 200)])]);
     fixture.advance_clock(300);
     assert_eq!((fixture.due().openings, fixture.due().wake), (vec![], None));
     let plan = &fixture.run(&run).plan;

@@ -18,8 +18,7 @@ fn position_on(timeline: u64, offset: u64) -> Value {
 fn start_follow(fixture: &mut EngineFixture, host: &str, at_worst: &str, is_accepted: bool) -> RunId {
     let mut plan = fixture.plan(vec![vec![replica_step("1", "pg.follow", &[host], json!({ "at_worst": at_worst }))]]);
     plan.scope.insert("accepted_data_loss".to_owned(), json!(is_accepted));
-    let (digest, plan) = (plan.digest(), Box::new(plan));
-    started(fixture.propose(LogCommand::StartRun { digest, plan, acceptance: None, cause: None }))
+    started(fixture.try_start(plan))
 }
 
 /// Returns the permits of an order to follow the primary, or null if nothing limits it.
@@ -70,7 +69,7 @@ fn forced_failover_grants_no_permit_under_any_member_name() {
 
     force(&mut fixture);
     assert_eq!(replication(&fixture).discard_permits, []);
-    let original = GroupDefinition::clone(&fixture.state.groups[&group()].definition);
+    let original = GroupDefinition::clone(&fixture.group().definition);
     redefine_h1(&mut fixture, &original, Some("east"));
     assert_eq!(permits(&mut fixture), json!([]));
 }
@@ -134,15 +133,14 @@ fn accepted_loss_lifts_the_limit_only_for_an_overwrite() {
 fn promotion_that_checks_its_own_proof_grants_the_permit_that_it_reports() {
     let mut fixture = EngineFixture::at_level(10);
     let definition = definition(&["db1", "db2", "db3"]);
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition: definition.clone(), as_before: None });
-    let run = fixture.start(vec![vec![transfer("1", true)], vec![replica_step("2", "pg.promote", &["h2"], json!({}))]]);
+    fixture.define(definition.clone());
+    let run = fixture.start_steps([transfer("1", true), replica_step("2", "pg.promote", &["h2"], json!({}))]);
     let task = fixture.due().orders[0].task.clone();
     let report = Box::new(fixture.build_report(Changed, json!({ "discard_permit": position(120) })));
     fixture.propose(LogCommand::ReportTask { task, report });
     assert_eq!(fixture.phase(&run), "succeeded");
 
-    let definition = GroupDefinition { first_primary: name("db2"), ..definition };
-    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    fixture.define(GroupDefinition { first_primary: name("db2"), ..definition });
     assert_eq!(permits(&mut fixture), json!([position(120)]));
 }
 
@@ -173,7 +171,7 @@ fn refusal_is_recorded_until_the_member_replays_the_primarys_timeline() {
     sample(&mut fixture, "h1", json!({ "is_primary": true, "position": position_on(2, 150) }), None);
     for (timeline, offset, is_refused) in [(1, 150, true), (2, 160, true), (2, 150, false)] {
         sample(&mut fixture, "h3", json!({ "is_streaming": true, "position": position_on(timeline, offset) }), None);
-        assert_eq!(fixture.state.groups[&group()].has_refused_discard(&name("db3")), is_refused);
+        assert_eq!(fixture.group().has_refused_discard(&name("db3")), is_refused);
     }
 }
 
@@ -256,8 +254,8 @@ fn only_a_planned_run_with_a_transfer_orders_a_planned_move() {
     for (kind, stages, is_planned_move) in [(Planned, 2, true), (Forced, 2, false), (Maintenance, 1, false)] {
         let mut fixture = current();
         let all = [vec![replica_step("1", "pg.stop", &["h1"], json!({}))], vec![transfer("2", true)]];
-        let plan = Box::new(ExecutionPlan { kind, ..fixture.plan(all[..stages].to_vec()) });
-        started(fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None }));
+        let plan = ExecutionPlan { kind, ..fixture.plan(all[..stages].to_vec()) };
+        started(fixture.try_start(plan));
         assert_eq!(fixture.due().orders[0].is_planned_move, is_planned_move, "{kind:?}");
     }
 }

@@ -106,7 +106,7 @@ fn standby_without_agent_stays_synchronous_only_while_needed() {
     {
         let mut fixture = replicated("quorum", 0);
         let set = replica_step("2", "replica.set_synchronous", &["h1"], json!({}));
-        fixture.start(vec![vec![query_step("1", "replica.status", &HOSTS)], vec![set]]);
+        fixture.start_steps([query_step("1", "replica.status", &HOSTS), set]);
         answer(&mut fixture, "h1", Some(json!({ "is_primary": true, "downstreams": downstreams })));
         answer(&mut fixture, "h2", None);
         answer(&mut fixture, "h3", Some(json!({ "incarnation": "first", "is_streaming": streaming })));
