@@ -11,7 +11,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::fixture::*;
+use crate::{fixture::*, owed_steps::owed};
 
 fn member_status(fixture: &EngineFixture, member: &str) -> Option<MemberUnavailability> {
     fixture.group().standings.get(member).cloned()
@@ -134,6 +134,7 @@ fn abort_after_role_transfer_lists_unfinished_steps() {
     let why = fixture.halt_reason(&run);
     assert!(why.contains("db2 is primary. Steps not completed: step 2 \"step 2\", step 3 \"step 3\""), "{why}");
     assert_eq!(unresolved_run(&fixture), Some(run));
+    assert_eq!(owed(&fixture), "2@h1 3@h2");
 }
 
 fn unresolved_run(fixture: &EngineFixture) -> Option<RunId> {

@@ -100,35 +100,20 @@ fn revoking_certificates_again_moves_cutoff_time_forward() {
 }
 
 #[test]
-fn revocation_with_same_id_is_idempotent() {
+fn revocation_is_idempotent_until_it_is_superseded() {
     let mut fixture = EngineFixture::new();
     let revoke = |id: &str| LogCommand::Revoke {
         identity: "agent/db1".to_owned(),
         id: Some(id.to_owned()),
         replaced_until: None,
     };
-    let answers = ["0000000a", "0000000a", "0000000b"].map(|id| fixture.propose(revoke(id)));
-    assert_eq!(answers, [ProposalResult::Done, ProposalResult::Already, ProposalResult::Done]);
+    let results = ["0000000a", "0000000a", "0000000b", "0000000a"].map(|id| fixture.propose(revoke(id)));
+    assert_eq!(results.each_ref().map(code), ["done", "already", "done", "BTN-0345"]);
     assert_eq!(fixture.state.revocation_ids["agent/db1"], "0000000b");
     assert_eq!(
         codec::decode_state(&codec::encode_state(&fixture.state)).expect("the encoded value decodes"),
         fixture.state
     );
-}
-
-#[test]
-fn superseded_revocation_cannot_be_repeated() {
-    let mut fixture = EngineFixture::new();
-    let revoke = |id: &str| LogCommand::Revoke {
-        identity: "agent/db1".to_owned(),
-        id: Some(id.to_owned()),
-        replaced_until: None,
-    };
-
-    let results = ["0000000a", "0000000b", "0000000a"].map(|id| fixture.propose(revoke(id)));
-
-    assert_eq!(results.each_ref().map(code), ["done", "done", "BTN-0345"]);
-    assert_eq!(fixture.state.revocation_ids["agent/db1"], "0000000b");
 }
 
 #[test]

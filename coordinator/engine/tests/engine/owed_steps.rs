@@ -113,15 +113,6 @@ fn failed_archiving_is_owed_although_its_run_succeeds() {
 }
 
 #[test]
-fn abort_after_transfer_leaves_unreached_steps_owed() {
-    let mut fixture = EngineFixture::new();
-    let run = fixture.start_steps([transfer("1", false), action_step("2", &["h2"]), action_step("3", &["h3"])]);
-    fixture.report(&run, "2@h2#1", Failed);
-    fixture.abort(&run);
-    assert_eq!(owed(&fixture), "2@h2 3@h3");
-}
-
-#[test]
 fn skip_waives_owed_steps_but_routine_rearm_does_not() {
     let (mut fixture, run) = move_with_failed_dns(true);
     fixture.set_automatic(AutomaticFailoverAction::Rearm);

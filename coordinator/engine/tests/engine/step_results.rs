@@ -106,6 +106,7 @@ fn stored_step_result_keeps_value_of_skipped_host() {
     let run = start(&mut fixture, &["h1", "h2"]);
     let task = fixture.task(&run, "1@h2#1");
     fixture.propose(LogCommand::SkipUnreachable { task, evidence: "no session".to_owned(), at_rest: false });
+    assert_eq!(fixture.orders(), "1@h1#1");
     fixture.report_data(&run, "1@h1#1", Changed, json!("h1/2"));
     assert_eq!(fixture.phase(&run), "succeeded");
     assert_eq!(fixture.group().facts["place"], json!({ "h1": "h1/2", "h2": "h2/1" }));

@@ -100,19 +100,6 @@ fn unreachable_host_is_skipped_only_if_step_allows() {
 }
 
 #[test]
-fn step_that_skips_unreachable_host_still_runs_on_others() {
-    let mut fixture = EngineFixture::new();
-    let step = PlanStep { unreachable: UnreachableHostPolicy::Skip, ..action_step("1", &["h1", "h2"]) };
-    let run = fixture.start_steps([step]);
-
-    let task = fixture.task(&run, "1@h1#1");
-    fixture.propose(LogCommand::SkipUnreachable { task, evidence: "2 of 3".to_owned(), at_rest: false });
-    assert_eq!(fixture.orders(), "1@h2#1");
-    fixture.report(&run, "1@h2#1", Changed);
-    assert_eq!(fixture.phase(&run), "succeeded");
-}
-
-#[test]
 fn unreachable_host_is_skipped_only_after_its_task_has_stopped() {
     let mut fixture = EngineFixture::new();
     let step = PlanStep { unreachable: UnreachableHostPolicy::Skip, ..action_step("1", &["h1"]) };
