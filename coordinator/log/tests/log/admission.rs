@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use baton_log::{PeerQuarantineReason, RaftLog, RaftNode, RaftOptions, StorageOptions, node_id};
+use baton_log::{PeerQuarantineReason, RaftLog, RaftOptions, StorageOptions, node_id};
 use baton_proto::v1::raft_peer_client::RaftPeerClient;
 use baton_proto::v1::raft_snapshot_part::Part;
 use baton_proto::v1::{RaftRequest, RaftRoute, RaftSnapshotBegin, RaftSnapshotPart};
@@ -14,12 +14,12 @@ use tonic::transport::{Channel, Server};
 use tonic::{Code, Request, Status};
 
 use crate::ledger::RecordingRaftApplication;
+use crate::single_node::{initialize_alone, no_peers};
 
 /// Starts a node that authorizes callers by a metadata token, in place of a certificate.
 async fn start_node() -> (RaftLog<RecordingRaftApplication>, RaftPeerClient<Channel>) {
     let options = RaftOptions { snapshot_bytes_max: 1_000, ..RaftOptions::new(1, "c1") };
     let storage = StorageOptions::backend(redb::backends::InMemoryBackend::new());
-    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let log =
         RaftLog::open(options, storage, RecordingRaftApplication::default(), no_peers).await.expect("a new node opens");
     let service = log.raft_service(Arc::new(|request: &Request<()>| match request.metadata().contains_key("word") {
@@ -113,9 +113,7 @@ async fn raft_request_for_replaced_disk_or_foreign_cluster_is_refused() {
     assert_eq!(code(of(2, 2)).await, Code::InvalidArgument, "nothing is in the log yet");
     assert_eq!(code(RaftRoute { to: node_id::generate(1), ..route() }).await, Code::FailedPrecondition);
     assert_eq!(*log.quarantined().borrow(), BTreeMap::from([(1, PeerQuarantineReason::DiskReplaced)]));
-    let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
-    log.initialize(members.into()).await.expect("a new cluster");
-    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
+    initialize_alone(&log).await;
     assert_eq!(code(of(2, 2)).await, Code::FailedPrecondition, "the node now has its own lineage");
     assert_eq!(code(route()).await, Code::InvalidArgument, "an older version sends no disk id or lineage");
     log.shutdown().await;

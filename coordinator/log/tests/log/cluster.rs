@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use baton_log::{ProposeError, RaftLogError, RaftRole};
 
 use crate::members::{
-    TIMEOUT, TestCluster, TestNode, TestNodeStorage, block_on, long_election_timeouts, propose, wait_applied,
+    TIMEOUT, TestCluster, TestNode, TestNodeStorage, block_on, long_election_timeouts, propose, retry, wait_applied,
     wait_leadership,
 };
 
@@ -234,12 +234,8 @@ fn follower_behind_purged_log_receives_snapshot() {
 fn wait_quorum_age(member: &TestNode, description: &str, condition: impl Fn(Duration) -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !member.log().quorum_confirmation_age().is_some_and(&condition) {
-        assert!(
-            Instant::now() < deadline,
-            "{}: {description}: {:?}",
-            member.node.name,
-            member.log().quorum_confirmation_age()
-        );
+        let age = member.log().quorum_confirmation_age();
+        assert!(Instant::now() < deadline, "{}: {description}: {age:?}", member.node.name);
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -312,10 +308,7 @@ fn leadership_transfers_to_requested_node() {
             continue;
         }
         // A transfer to a lagging follower is refused, so retry until the follower has caught up.
-        let deadline = Instant::now() + TIMEOUT;
-        while let Err(e) = block_on(cluster.leader().log().transfer_leadership(Some(to))) {
-            assert!(Instant::now() < deadline, "never moved: {e}");
-        }
+        retry("the leadership moves", || block_on(cluster.leader().log().transfer_leadership(Some(to))));
         wait_leadership(cluster.member(to).log(), "the target becomes leader", |l| l.ready);
     }
     let follower = cluster.followers()[0];
@@ -412,13 +405,7 @@ fn leader_backs_off_when_reconnecting_to_stopped_node() {
     cluster.propose(b"something");
     // Listen on the stopped node's address to count connection attempts. Only the leader connects to it.
     let address = cluster.member(down).node.address.clone();
-    let deadline = Instant::now() + TIMEOUT;
-    let listener = loop {
-        match std::net::TcpListener::bind(&address) {
-            Ok(listener) => break listener,
-            Err(e) => assert!(Instant::now() < deadline, "bind {address}: {e}"),
-        }
-    };
+    let listener = retry("the address is free", || std::net::TcpListener::bind(&address));
     let started = Instant::now();
     for _ in 0..30 {
         drop(listener.accept().expect("the leader keeps trying"));
@@ -436,10 +423,7 @@ fn cluster_survives_address_change_of_all_nodes() {
     cluster.propose(b"at the new ones");
     for id in [1, 2, 3] {
         let node = cluster.member(id).node.clone();
-        let deadline = Instant::now() + TIMEOUT;
-        while let Err(error) = block_on(cluster.leader().log().set_node(id, node.clone(), TIMEOUT)) {
-            assert!(Instant::now() < deadline, "the address was never recorded: {error}");
-        }
+        retry("the address is recorded", || block_on(cluster.leader().log().set_node(id, node.clone(), TIMEOUT)));
     }
     for member in &mut cluster.members {
         member.stop();

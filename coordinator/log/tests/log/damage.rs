@@ -2,26 +2,23 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use baton_log::{RaftLog, RaftLogError, RaftNode, RaftOptions, StorageOptions};
+use baton_log::{RaftLog, RaftLogError, StorageOptions};
 
 use crate::ledger::RecordingRaftApplication;
+use crate::single_node::{initialize_alone, open_alone};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE: usize = 4096;
 const ENTRIES: u32 = 40;
 
 async fn open(path: &Path) -> Result<RaftLog<RecordingRaftApplication>, RaftLogError> {
-    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
-    RaftLog::open(RaftOptions::new(1, "c1"), StorageOptions::file(path), RecordingRaftApplication::default(), no_peers)
-        .await
+    open_alone(StorageOptions::file(path), RecordingRaftApplication::default()).await
 }
 
 /// Writes a log with entries of a few hundred bytes each, and closes it cleanly. Returns the acknowledged payloads.
 async fn write_log(path: &Path) -> Vec<Vec<u8>> {
     let log = open(path).await.expect("a new node opens");
-    let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
-    log.initialize(members.into()).await.expect("a new cluster");
-    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
+    initialize_alone(&log).await;
     let mut acknowledged = Vec::new();
     for number in 0..ENTRIES {
         let payload = format!("{number} {}", "x".repeat(300)).into_bytes();

@@ -8,6 +8,7 @@ use baton_log::{
 };
 
 use crate::disk::SimulatedDisk;
+use crate::single_node::{initialize_alone, no_peers, open_alone};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -39,14 +40,9 @@ impl RaftApplication for FailingRaftApplication {
 }
 
 async fn start_single_node(disk: &SimulatedDisk) -> RaftLog<FailingRaftApplication> {
-    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let storage = StorageOptions::backend(disk.open());
-    let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, FailingRaftApplication::default(), no_peers)
-        .await
-        .expect("a new node opens");
-    let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
-    log.initialize(members.into()).await.expect("a new cluster");
-    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
+    let log = open_alone(storage, FailingRaftApplication::default()).await.expect("a new node opens");
+    initialize_alone(&log).await;
     let fine = log.propose(b"fine".to_vec(), TIMEOUT).await.expect("committed");
     assert_eq!(fine.response, b"fine");
     log
@@ -99,10 +95,9 @@ async fn panic_in_raft_core_is_reported_as_failure() {
     let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, FailingRaftApplication::default(), connector)
         .await
         .expect("a new node opens");
-    let node = |name: &str| RaftNode { name: name.to_owned(), address: "nowhere:1".to_owned() };
-    log.initialize([(1, node("c1"))].into()).await.expect("a new cluster");
-    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
-    log.add_learner(2, node("c2"), TIMEOUT).await.expect_err("the core panics");
+    initialize_alone(&log).await;
+    let node = RaftNode { name: "c2".to_owned(), address: "nowhere:1".to_owned() };
+    log.add_learner(2, node, TIMEOUT).await.expect_err("the core panics");
     let failure = tokio::time::timeout(TIMEOUT, log.failed()).await.expect("the failure is reported");
     assert_eq!(failure, RaftNodeFailure::Panicked);
 }
@@ -111,7 +106,6 @@ async fn panic_in_raft_core_is_reported_as_failure() {
 async fn log_file_belonging_to_another_node_or_cluster_is_refused() {
     let disk = SimulatedDisk::default();
     start_single_node(&disk).await.shutdown().await;
-    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let other = |options| {
         RaftLog::open(options, StorageOptions::backend(disk.open()), FailingRaftApplication::default(), no_peers)
     };
@@ -136,14 +130,7 @@ async fn unsupported_log_entry_stops_node_until_it_is_upgraded() {
     for _ in 0..2 {
         // The node refuses to start until it is upgraded to a version that understands the rejected entry. It does not
         // skip ahead to later entries.
-        let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
-        let opened = RaftLog::open(
-            RaftOptions::new(1, "c1"),
-            StorageOptions::backend(disk.open()),
-            FailingRaftApplication::default(),
-            no_peers,
-        )
-        .await;
+        let opened = open_alone(StorageOptions::backend(disk.open()), FailingRaftApplication::default()).await;
         let failure = match opened {
             Err(RaftLogError::NotUnderstood(reason)) => reason,
             Err(other) => panic!("{other}"),
@@ -158,11 +145,8 @@ async fn unsupported_log_entry_stops_node_until_it_is_upgraded() {
         assert_eq!(failure, "nobody knows this word");
     }
     // After an upgrade, the node applies the entry that the older version rejected.
-    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let newer = FailingRaftApplication { is_newer_version: true, ..FailingRaftApplication::default() };
-    let log = RaftLog::open(RaftOptions::new(1, "c1"), StorageOptions::backend(disk.open()), newer, no_peers)
-        .await
-        .expect("opened");
+    let log = open_alone(StorageOptions::backend(disk.open()), newer).await.expect("opened");
     log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
     assert_eq!(log.with(|newer| newer.applied.clone()), [b"fine".to_vec(), b"of tomorrow".to_vec()]);
     log.shutdown().await;

@@ -5,6 +5,7 @@
 mod disk;
 mod ledger;
 mod members;
+mod single_node;
 
 mod admission;
 mod cluster;

@@ -2,6 +2,7 @@
 //! the runtime aborts all of the node's tasks, like killing a process.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener as Listener};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -194,21 +195,15 @@ impl PeerConnector for PeerAddressBook {
 impl TestCluster {
     /// Starts and initializes a cluster of `n` nodes that store their logs in files.
     pub fn on_files(n: u64, options: impl Fn(&mut RaftOptions)) -> Self {
-        let mut cluster = Self::prepare(n, false, options);
-        cluster.start_all();
-        cluster.initialize();
-        cluster
+        Self::start(n, false, options)
     }
 
     /// Starts and initializes a cluster of `n` nodes on simulated disks that lose unsynced writes.
     pub fn on_disks(n: u64, options: impl Fn(&mut RaftOptions)) -> Self {
-        let mut cluster = Self::prepare(n, true, options);
-        cluster.start_all();
-        cluster.initialize();
-        cluster
+        Self::start(n, true, options)
     }
 
-    fn prepare(n: u64, disks: bool, options: impl Fn(&mut RaftOptions)) -> Self {
+    fn start(n: u64, disks: bool, options: impl Fn(&mut RaftOptions)) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let members = (1..=n).map(|id| {
             let location = match disks {
@@ -217,7 +212,12 @@ impl TestCluster {
             };
             TestNode::new(id, location, &options)
         });
-        Self { members: members.collect(), _directory: directory }
+        let mut cluster = Self { members: members.collect(), _directory: directory };
+
+        cluster.start_all();
+        let members: BTreeMap<u64, RaftNode> = cluster.members.iter().map(|m| (m.id, m.node.clone())).collect();
+        block_on(cluster.members[0].log().initialize(members)).expect("the cluster is initialized");
+        cluster
     }
 
     /// Starts an additional node that has not joined the Raft cluster yet.
@@ -246,11 +246,6 @@ impl TestCluster {
         }
     }
 
-    fn initialize(&self) {
-        let members: BTreeMap<u64, RaftNode> = self.members.iter().map(|m| (m.id, m.node.clone())).collect();
-        block_on(self.members[0].log().initialize(members)).expect("the cluster is initialized");
-    }
-
     pub fn member(&self, id: u64) -> &TestNode {
         self.members.iter().find(|m| m.id == id).expect("a member")
     }
@@ -265,22 +260,12 @@ impl TestCluster {
 
     /// Waits until a node is leader and has applied all entries from earlier terms, and returns that node.
     pub fn leader(&self) -> &TestNode {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let mut ready: Vec<(u64, &TestNode)> = self
-                .running()
-                .map(|m| (m.log().leadership().borrow().clone(), m))
-                .filter(|(l, _)| l.ready)
-                .map(|(l, m)| (l.term, m))
-                .collect();
-            // Sort by term to find the newest leader, because a deposed leader may still consider itself the leader.
-            ready.sort_by_key(|(term, _)| *term);
-            if let Some((_, member)) = ready.pop() {
-                return member;
-            }
-            assert!(Instant::now() < deadline, "no leader");
-            std::thread::yield_now();
-        }
+        retry("a leader is ready", || {
+            let states = self.running().map(|m| (m.log().leadership().borrow().clone(), m));
+            // Take the newest leader, because a deposed leader may still consider itself the leader.
+            let newest = states.filter(|(l, _)| l.ready).max_by_key(|(l, _)| l.term);
+            newest.map(|(_, member)| member).ok_or("no leader")
+        })
     }
 
     pub fn followers(&self) -> Vec<&TestNode> {
@@ -290,25 +275,15 @@ impl TestCluster {
 
     /// Returns the leader after a linearizable read barrier.
     pub fn read(&self) -> &TestNode {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        retry("a read succeeds", || {
             let leader = self.leader();
-            match block_on(leader.log().read_index()) {
-                Ok(_) => return leader,
-                Err(e) => assert!(Instant::now() < deadline, "never read: {e}"),
-            }
-        }
+            block_on(leader.log().read_index()).map(|_| leader)
+        })
     }
 
     /// Proposes to the current leader until the proposal is acknowledged. It may be committed more than once.
     pub fn propose(&self, payload: &[u8]) -> CommittedProposal {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            match propose(self.leader().log(), payload) {
-                Ok(proposed) => return proposed,
-                Err(e) => assert!(Instant::now() < deadline, "never acknowledged: {e}"),
-            }
-        }
+        retry("the proposal is acknowledged", || propose(self.leader().log(), payload))
     }
 }
 
@@ -345,6 +320,19 @@ pub fn wait_leadership(
     let wait = async { leadership.wait_for(|l| condition(l)).await.map(|l| l.clone()) };
     let outcome = block_on(async { tokio::time::timeout(TIMEOUT, wait).await });
     outcome.unwrap_or_else(|_| panic!("never: {description}")).expect("the node runs")
+}
+
+/// Repeats `attempt` until it succeeds.
+#[track_caller]
+pub fn retry<T, E: Debug>(description: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(error) => assert!(Instant::now() < deadline, "never: {description}: {error:?}"),
+        }
+        std::thread::yield_now();
+    }
 }
 
 /// Runs a test future on a runtime that belongs to no node.

@@ -8,12 +8,12 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 
 use crate::disk::SimulatedDisk;
 use crate::ledger::RecordingRaftApplication;
+use crate::single_node::no_peers;
 
 type DeterministicRuntime = DeterministicRng<RaftRuntime>;
 
 /// Starts a single-node cluster, commits one entry and stops the node. Returns the total number of applied entries.
 async fn run_node_once(disk: &SimulatedDisk) -> u64 {
-    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let storage = StorageOptions::backend(disk.open()).inline_commit();
     let log: RaftLog<RecordingRaftApplication, DeterministicRuntime> =
         RaftLog::open_on(RaftOptions::new(1, "c1"), storage, RecordingRaftApplication::default(), no_peers)

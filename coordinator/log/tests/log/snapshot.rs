@@ -5,10 +5,11 @@ use std::{
     time::Duration,
 };
 
-use baton_log::{AppliedEntry, DeferredSnapshot, RaftApplication, RaftLog, RaftNode, RaftOptions, StorageOptions};
+use baton_log::{AppliedEntry, DeferredSnapshot, RaftApplication, RaftLog, RaftOptions, StorageOptions};
 use tokio::sync::watch;
 
 use crate::disk::SimulatedDisk;
+use crate::single_node::{initialize_alone, no_peers};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -49,16 +50,13 @@ impl RaftApplication for SlowSnapshotApplication {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn snapshot_serialization_does_not_block_applying_entries() {
-    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let written = Arc::new(watch::Sender::new(false));
     let application = SlowSnapshotApplication { entries: Arc::default(), written: written.clone() };
     let options = RaftOptions { snapshot_every: 20, ..RaftOptions::new(1, "c1") };
     let log = RaftLog::open(options, StorageOptions::backend(SimulatedDisk::default().open()), application, no_peers)
         .await
         .expect("it opens");
-    let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
-    log.initialize(members.into()).await.expect("a new cluster");
-    log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
+    initialize_alone(&log).await;
     while !*written.borrow() {
         log.propose(b"one more".to_vec(), TIMEOUT).await.expect("it is applied");
     }
