@@ -1,6 +1,7 @@
 //! A dummy process for the agent to supervise, and helpers that build role assignments for its group.
 
 use std::{
+    cell::RefCell,
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
@@ -18,7 +19,7 @@ use super::support::world::AgentTestEnv;
 /// A shell script that runs until it is killed.
 pub struct DummyDaemon {
     script: PathBuf,
-    started: Vec<Child>,
+    started: RefCell<Vec<Child>>,
 }
 
 impl DummyDaemon {
@@ -43,25 +44,25 @@ impl DummyDaemon {
         let waits = "[ -p $0.fifo ] || mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up\nwhile :; do read -t 0.05 <&3; done";
         let text = format!("#!/bin/bash\n{first}{waits}\n");
         std::fs::write(&script, text).expect("written");
-        env.policy = env.policy.replace("programs = [", &format!("programs = ['{}', ", script.display()));
-        Self { script, started: Vec::new() }
+        env.allow_program(name);
+        Self { script, started: RefCell::default() }
     }
 
     /// Starts the program outside the agent, as an operator would. Returns its pid.
-    pub fn start(&mut self) -> u32 {
+    pub fn start(&self) -> u32 {
         let mut command = Command::new("/bin/bash");
         let child = command.arg(&self.script).stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("started");
         let pid = child.id();
-        self.started.push(child);
+        self.started.borrow_mut().push(child);
         pid
     }
 
     /// Starts the program in its own PID namespace, as a container would. The agent must not mistake it for the
     /// component that it supervises.
-    pub fn start_contained(&mut self) {
+    pub fn start_contained(&self) {
         let mut command = Command::new("unshare");
         command.args(["--pid", "--fork", "--kill-child", "/bin/bash"]).arg(&self.script);
-        self.started.push(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("started"));
+        self.started.borrow_mut().push(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("started"));
     }
 
     /// Whether a started process has installed its signal handlers.
@@ -69,16 +70,16 @@ impl DummyDaemon {
         self.script.with_extension("up").exists()
     }
 
-    pub fn kill(&mut self) {
-        for child in &mut self.started {
+    pub fn kill(&self) {
+        for child in self.started.borrow_mut().iter_mut() {
             child.kill().expect("killed");
             child.wait().expect("gone");
         }
     }
 
     /// Whether any process that was started still runs.
-    pub fn is_running(&mut self) -> bool {
-        self.started.iter_mut().any(|child| child.try_wait().expect("a child").is_none())
+    pub fn is_running(&self) -> bool {
+        self.started.borrow_mut().iter_mut().any(|child| child.try_wait().expect("a child").is_none())
     }
 
     pub fn watched(&self, every: TimeSpan) -> AssignedComponent {
@@ -101,7 +102,7 @@ impl DummyDaemon {
 
 impl Drop for DummyDaemon {
     fn drop(&mut self) {
-        for child in &mut self.started {
+        for child in self.started.borrow_mut().iter_mut() {
             let _ = child.kill();
             let _ = child.wait();
         }

@@ -14,7 +14,7 @@ use baton_test_kit::poll::until;
 
 use crate::daemon::{DummyDaemon, assignment, lease};
 use crate::support::{
-    AgentConnection, MockCoordinator, exec, order,
+    AgentConnection, MockCoordinator, exec, order, shell_unless,
     world::{AgentTestEnv, start_and_connect},
 };
 use baton_model::{
@@ -31,36 +31,27 @@ const LONG: TimeSpan = TimeSpan::from_secs(60);
 /// Starts an agent as primary. It keeps its lease for as long as the test renews it.
 async fn start_primary(
     env: &mut AgentTestEnv,
-    coordinator: &mut MockCoordinator,
-    daemon: &RefCell<DummyDaemon>,
+    daemon: &DummyDaemon,
     lasts_ms: u64,
-) -> AgentConnection {
-    let mut peer = start_and_connect(env, coordinator, 1).await;
-    let primary = assignment(HostRole::Primary, 10, lease(lasts_ms), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
-    peer.renew(1, std::slice::from_ref(&primary));
-    peer.assign((1, 10), &[primary]).await;
-    peer.assigned(10).await;
-    peer.until("the lease", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0))
-        .await;
-    peer
+) -> (MockCoordinator, AgentConnection) {
+    let (coordinator, mut peer) = env.connect().await;
+    peer.grant_lease(&assignment(HostRole::Primary, 10, lease(lasts_ms), vec![daemon.watched(PROBE_INTERVAL)])).await;
+    (coordinator, peer)
 }
 
 #[tokio::test]
 async fn component_started_on_standby_is_stopped_and_reported() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let standby = assignment(HostRole::Standby, 10, None, vec![daemon.borrow().watched(PROBE_INTERVAL)]);
-    peer.assign((1, 10), &[standby]).await;
-    peer.assigned(10).await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (_coordinator, mut peer) = env.connect().await;
+    peer.assign_and_wait(assignment(HostRole::Standby, 10, None, vec![daemon.watched(PROBE_INTERVAL)])).await;
     peer.until("the host to be fenced", async |peer| {
         peer.lease_reports.iter().any(|lease_report| lease_report.quiet && lease_report.index == 10)
     })
     .await;
     for round in 1..=2 {
-        daemon.borrow_mut().start();
-        peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
+        daemon.start();
+        peer.until_stopped(&daemon).await;
         peer.until("the intervention", async |peer| {
             let mut numbers: Vec<u64> = peer.interventions.iter().map(|intervention| intervention.number).collect();
             numbers.dedup();
@@ -73,57 +64,46 @@ async fn component_started_on_standby_is_stopped_and_reported() {
         !intervention.failed && intervention.what.contains("stopped worker: it was running on db1"),
         "{intervention:?}"
     );
-    peer.until("stopped", async |peer| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Stopped))
-        .await;
+    peer.until_health(ComponentHealth::Stopped).await;
 }
 
 #[tokio::test]
 async fn expired_lease_stops_component_without_network() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let primary =
-        assignment(HostRole::Primary, 10, lease(4_000), vec![daemon.borrow().watched(TimeSpan::from_secs(3600))]);
-    peer.renew(1, std::slice::from_ref(&primary));
-    peer.assign((1, 10), &[primary]).await;
-    peer.assigned(10).await;
-    peer.until("the lease", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0))
-        .await;
-    daemon.borrow_mut().start();
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (coordinator, mut peer) = env.connect().await;
+    let primary = assignment(HostRole::Primary, 10, lease(4_000), vec![daemon.watched(TimeSpan::from_secs(3600))]);
+    peer.grant_lease(&primary).await;
+    daemon.start();
     // The component keeps running past one lease duration while the lease is renewed.
-    let started_at = Instant::now();
-    peer.until("more than one lease", async |_| started_at.elapsed().as_millis() > 5_000).await;
-    assert!(daemon.borrow_mut().is_running());
+    peer.during(5, |_| {}).await;
+    assert!(daemon.is_running());
     drop(peer);
     drop(coordinator);
-    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop", || !daemon.is_running()).await;
 }
 
 #[tokio::test]
 async fn restarted_agent_stops_component_when_no_coordinator_responds() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_primary(&mut env, &mut coordinator, &daemon, 60_000).await;
-    daemon.borrow_mut().start();
-    peer.until("healthy", async |peer| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy))
-        .await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (_coordinator, mut peer) = start_primary(&mut env, &daemon, 60_000).await;
+    daemon.start();
+    peer.until_health(ComponentHealth::Healthy).await;
     env.kill();
     drop(peer);
-    assert!(daemon.borrow_mut().is_running(), "an agent that is dead stops nothing");
+    assert!(daemon.is_running(), "an agent that is dead stops nothing");
     let unresponsive = env.coordinator("c2").await;
     // The restarted agent gets no lease renewal, so it stops the component long before the one-minute lease would
     // expire.
     env.start(&[&unresponsive]);
-    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop", || !daemon.is_running()).await;
 }
 
 #[tokio::test]
 async fn primary_without_lease_may_restart_its_agent_but_not_reboot() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, peer) = env.connect().await;
     peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, Vec::new())]).await;
     until("its refusal", || env.run_with_flag("--may-reboot").1.contains("BTN-0485 this host is primary of g")).await;
     assert!(env.run_with_flag("--may-restart").0);
@@ -134,8 +114,7 @@ async fn primary_without_lease_may_restart_its_agent_but_not_reboot() {
 #[tokio::test]
 async fn restart_is_refused_until_policy_allows_stored_probes() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, peer) = env.connect().await;
     let component = serde_json::json!({
         "component": "web", "probe": { "Ok": { "command": { "argv": ["/bin/true", "web"] } } },
         "every": "1s", "timeout": "1s", "checks": 3, "exclusive": false,
@@ -158,12 +137,10 @@ async fn restart_is_refused_until_policy_allows_stored_probes() {
 #[tokio::test]
 async fn agent_stops_primary_only_components_before_shutting_down() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_primary(&mut env, &mut coordinator, &daemon, 60_000).await;
-    daemon.borrow_mut().start();
-    peer.until("healthy", async |peer| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy))
-        .await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (_coordinator, mut peer) = start_primary(&mut env, &daemon, 60_000).await;
+    daemon.start();
+    peer.until_health(ComponentHealth::Healthy).await;
     // `--may-restart` must refuse, because restarting the agent would stop the component that may run only on the
     // primary.
     until("its refusal", || {
@@ -174,7 +151,7 @@ async fn agent_stops_primary_only_components_before_shutting_down() {
     assert!(env.run_with_flag("--may-remove").1.contains("BTN-0485 this host is primary of g"));
     env.signal(libc::SIGTERM);
     env.wait_for_exit().await;
-    assert!(!daemon.borrow_mut().is_running(), "it was stopped before the agent ended");
+    assert!(!daemon.is_running(), "it was stopped before the agent ended");
     assert!(env.run_with_flag("--may-restart").0, "nothing is left to interrupt");
     assert!(env.run_with_flag("--may-remove").0);
     // The agent may have exited before it could report that it stopped the component. Its journal keeps the report, so
@@ -200,26 +177,21 @@ async fn restarted_agent_keeps_component_running_if_lease_is_renewed_promptly() 
 /// component kept running.
 async fn restart_renewed_in_time() -> bool {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let peer = start_primary(&mut env, &mut coordinator, &daemon, 60_000).await;
-    daemon.borrow_mut().start();
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (mut coordinator, peer) = start_primary(&mut env, &daemon, 60_000).await;
+    daemon.start();
     env.kill();
     let (confirms, renews) = (peer.confirmed_term, peer.renewals.clone());
     let started = Instant::now();
     env.start(&[&coordinator]);
     let mut peer = coordinator.accept_session().await;
     (peer.confirmed_term, peer.renewals) = (confirms, renews);
-    peer.until("a lease again", async |peer| {
-        peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0)
-    })
-    .await;
+    peer.until("a lease again", async |peer| peer.has_lease()).await;
     if started.elapsed() >= FIRST_MESSAGE_TIMEOUT.to_std() {
         return false;
     }
-    let started_at = Instant::now();
-    peer.until("the wait for the first renewal", async |_| started_at.elapsed() > Duration::from_secs(2)).await;
-    assert!(daemon.borrow_mut().is_running());
+    peer.during(2, |_| {}).await;
+    assert!(daemon.is_running());
     assert!(peer.interventions.is_empty(), "{:?}", peer.interventions);
     true
 }
@@ -227,57 +199,47 @@ async fn restart_renewed_in_time() -> bool {
 #[tokio::test]
 async fn agent_paused_longer_than_lease_discards_tasks_sent_during_pause() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_primary(&mut env, &mut coordinator, &daemon, 3_000).await;
-    daemon.borrow_mut().start();
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (mut coordinator, mut peer) = start_primary(&mut env, &daemon, 3_000).await;
+    daemon.start();
     let script = format!("echo done >> {}", env.path_string("effects"));
-    let before = order("db1", "1", (1, 10), &script, LONG);
-    peer.execute(&before).await;
-    assert_eq!(
-        peer.finished(&before.task).await.outcome,
-        TaskOutcome::Changed,
-        "executed while the leader is confirmed"
-    );
-    peer.until("healthy", async |peer| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy))
-        .await;
+    let before = order("1", (1, 10), &script, LONG);
+    assert_eq!(peer.run(&before).await.outcome, TaskOutcome::Changed, "executed while the leader is confirmed");
+    peer.until_health(ComponentHealth::Healthy).await;
 
     env.signal(libc::SIGSTOP);
-    let late = order("db1", "2", (1, 11), &script, LONG);
+    let late = order("2", (1, 11), &script, LONG);
     peer.execute(&late).await;
     // Keep the agent process paused for longer than its three-second lease.
     tokio::time::sleep(Duration::from_millis(4_500)).await;
-    assert!(daemon.borrow_mut().is_running(), "the paused agent cannot stop it");
+    assert!(daemon.is_running(), "the paused agent cannot stop it");
     env.signal(libc::SIGCONT);
-    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop", || !daemon.is_running()).await;
     // After the pause, the agent opens a new session. It executes only the tasks that are sent on that session.
     let (confirms, renews) = (peer.confirmed_term, peer.renewals.clone());
     let (mut peer, acknowledged) = coordinator.accept_as_leader(1).await;
     assert_eq!(env.line_count("effects"), 1);
     assert!(!acknowledged.open_tasks.contains(&late.task), "the stale task was not accepted");
     (peer.confirmed_term, peer.renewals) = (confirms, renews);
-    let again = order("db1", "3", (1, 12), &script, LONG);
-    peer.execute(&again).await;
-    assert_eq!(peer.finished(&again.task).await.outcome, TaskOutcome::Changed);
+    let again = order("3", (1, 12), &script, LONG);
+    assert_eq!(peer.run(&again).await.outcome, TaskOutcome::Changed);
     assert_eq!(env.line_count("effects"), 2);
 }
 
 #[tokio::test]
 async fn task_does_not_start_until_leader_is_confirmed() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let standby = assignment(HostRole::Standby, 10, lease(60_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
-    peer.assign((1, 10), &[standby]).await;
-    peer.assigned(10).await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (_coordinator, mut peer) = env.connect().await;
+    let standby = assignment(HostRole::Standby, 10, lease(60_000), vec![daemon.watched(PROBE_INTERVAL)]);
+    peer.assign_and_wait(standby).await;
     let script = format!("echo done >> {}", env.path_string("effects"));
-    let refused = order("db1", "1", (1, 10), &script, TimeSpan(1_000));
+    let refused = order("1", (1, 10), &script, TimeSpan(1_000));
     peer.execute(&refused).await;
     peer.accepted(&refused.task).await;
     let report = peer.finished(&refused.task).await;
     assert_eq!((report.outcome, report.fault.expect("a fault").code.as_str()), (TaskOutcome::Refused, "BTN-0445"));
-    let waits = order("db1", "2", (1, 10), &script, LONG);
+    let waits = order("2", (1, 10), &script, LONG);
     peer.execute(&waits).await;
     peer.accepted(&waits.task).await;
     let beats = |peer: &AgentConnection| peer.log.iter().filter(|message| matches!(message, Up::Heartbeat(_))).count();
@@ -294,17 +256,13 @@ async fn task_does_not_start_until_leader_is_confirmed() {
 #[tokio::test]
 async fn interrupted_task_that_cannot_resume_is_reported_as_failed() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let standby = assignment(HostRole::Standby, 10, lease(60_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
-    peer.assign((1, 10), &[standby]).await;
-    peer.assigned(10).await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (mut coordinator, mut peer) = env.connect().await;
+    let standby = assignment(HostRole::Standby, 10, lease(60_000), vec![daemon.watched(PROBE_INTERVAL)]);
+    peer.assign_and_wait(standby).await;
     peer.confirmed_term = 1;
-    let shell = |script: &str| serde_json::json!({ "argv": ["/bin/sh", "-c", script] });
-    let mut params = shell(&format!("echo half >> {}; sleep 600", env.path_string("effects")));
-    params["unless"] = shell("exit 1");
-    let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(10));
+    let params = shell_unless(&format!("echo half >> {}; sleep 600", env.path_string("effects")), "exit 1");
+    let order = exec("1", (1, 10), params, TimeSpan::from_secs(10));
     peer.execute(&order).await;
     peer.until("the task's partial effect", async |_| env.line_count("effects") == 1).await;
     env.kill();
@@ -318,16 +276,16 @@ async fn interrupted_task_that_cannot_resume_is_reported_as_failed() {
 #[tokio::test]
 async fn role_assignment_from_old_leader_or_with_stale_fencing_token_is_rejected() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let daemon = DummyDaemon::new(&mut env, "worker");
     let (mut old, mut new) = (env.coordinator("c1").await, env.coordinator("c2").await);
     env.start(&[&old, &new]);
     let (mut deposed, mut leader) = (old.accept_session().await, new.accept_session().await);
     deposed.announce_leader(1).await;
     leader.announce_leader(2).await;
-    let of = |part, index| assignment(part, index, None, vec![daemon.borrow().watched(PROBE_INTERVAL)]);
+    let of = |part, index| assignment(part, index, None, vec![daemon.watched(PROBE_INTERVAL)]);
     leader.assign((2, 10), &[of(HostRole::Primary, 10)]).await;
     leader.assigned(10).await;
-    daemon.borrow_mut().start();
+    daemon.start();
     deposed.assign((1, 11), &[of(HostRole::Standby, 11)]).await;
     deposed.assign((2, 11), &[of(HostRole::Standby, 11)]).await;
     leader.assign((1, 11), &[of(HostRole::Standby, 11)]).await;
@@ -338,9 +296,8 @@ async fn role_assignment_from_old_leader_or_with_stale_fencing_token_is_rejected
     leader
         .until("the lease report", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.index == 12))
         .await;
-    let log = || std::fs::read_to_string(env.path("log")).unwrap_or_default();
-    deposed.until("refusals", async |_| log().matches("rejected assignment").count() == 4).await;
-    assert!(daemon.borrow_mut().is_running());
+    deposed.until("refusals", async |_| env.log().matches("rejected assignment").count() == 4).await;
+    assert!(daemon.is_running());
     for answered in deposed.log.iter().chain(&leader.log) {
         assert!(!matches!(answered, Up::Assigned(answer) if answer.index == 9 || answer.index == 11), "{answered:?}");
     }
@@ -353,16 +310,15 @@ async fn role_assignment_from_old_leader_or_with_stale_fencing_token_is_rejected
 #[tokio::test]
 async fn host_reports_fenced_only_after_all_components_stop() {
     let mut env = AgentTestEnv::new();
-    let stubborn = RefCell::new(DummyDaemon::stubborn(&mut env, "stubborn"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let of = |part, index| assignment(part, index, lease(60_000), vec![stubborn.borrow().watched(PROBE_INTERVAL)]);
+    let stubborn = DummyDaemon::stubborn(&mut env, "stubborn");
+    let (_coordinator, mut peer) = env.connect().await;
+    let of = |part, index| assignment(part, index, lease(60_000), vec![stubborn.watched(PROBE_INTERVAL)]);
     peer.renew(1, &[of(HostRole::Primary, 10)]);
     peer.assign((1, 10), &[of(HostRole::Primary, 10)]).await;
-    stubborn.borrow_mut().start();
+    stubborn.start();
     peer.until("serving", async |peer| {
-        let healthy = peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy);
-        healthy && peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0)
+        let healthy = peer.has_health(ComponentHealth::Healthy);
+        healthy && peer.has_lease()
     })
     .await;
     peer.assign((1, 11), &[of(HostRole::Yielding, 11)]).await;
@@ -373,10 +329,7 @@ async fn host_reports_fenced_only_after_all_components_stop() {
             return false;
         };
         assert_eq!(lease_report.lease_left, TimeSpan(0));
-        assert!(
-            !lease_report.quiet || !stubborn.borrow_mut().is_running(),
-            "reported as fenced while the component runs"
-        );
+        assert!(!lease_report.quiet || !stubborn.is_running(), "reported as fenced while the component runs");
         lease_report.quiet
     })
     .await;
@@ -385,18 +338,14 @@ async fn host_reports_fenced_only_after_all_components_stop() {
 #[tokio::test]
 async fn restarted_agent_resends_component_stop_report_until_coordinator_records_it() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let standby = assignment(HostRole::Standby, 10, None, vec![daemon.borrow().watched(PROBE_INTERVAL)]);
-    peer.assign((1, 10), &[standby]).await;
-    peer.assigned(10).await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (coordinator, mut peer) = env.connect().await;
+    peer.assign_and_wait(assignment(HostRole::Standby, 10, None, vec![daemon.watched(PROBE_INTERVAL)])).await;
     drop(peer);
     drop(coordinator);
-    daemon.borrow_mut().start();
-    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
-    let log = || std::fs::read_to_string(env.path("log")).unwrap_or_default();
-    until("the log message about the stop", || log().contains("stopped worker")).await;
+    daemon.start();
+    until("the component to stop", || !daemon.is_running()).await;
+    until("the log message about the stop", || env.log().contains("stopped worker")).await;
     env.kill();
 
     let mut coordinator = env.coordinator("c2").await;
@@ -408,11 +357,10 @@ async fn restarted_agent_resends_component_stop_report_until_coordinator_records
     peer.send(Down::DeedsKept(pb::DeedsKept { number })).await;
     // Acknowledge the report of the first component stop. From then on, the agent must send only reports of later
     // stops.
-    daemon.borrow_mut().start();
+    daemon.start();
     peer.until("the next", async |peer| peer.interventions.iter().any(|intervention| intervention.number > number))
         .await;
-    let started_at = Instant::now();
-    peer.until("the next again", async |_| started_at.elapsed() > Duration::from_secs(4)).await;
+    peer.during(4, |_| {}).await;
     let first_new =
         peer.interventions.iter().position(|intervention| intervention.number > number).expect("a new intervention");
     assert!(
@@ -425,23 +373,18 @@ async fn restarted_agent_resends_component_stop_report_until_coordinator_records
 #[tokio::test]
 async fn component_stop_denied_by_policy_is_reported_as_failed() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let daemon = DummyDaemon::new(&mut env, "worker");
     env.policy = String::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    daemon.borrow_mut().start();
-    let standby = assignment(HostRole::Standby, 10, None, vec![daemon.borrow().watched(PROBE_INTERVAL)]);
+    let (_coordinator, mut peer) = env.connect().await;
+    daemon.start();
+    let standby = assignment(HostRole::Standby, 10, None, vec![daemon.watched(PROBE_INTERVAL)]);
     peer.assign((1, 10), &[standby]).await;
     peer.until("the intervention", async |peer| !peer.interventions.is_empty()).await;
     let intervention = &peer.interventions[0];
     assert!(intervention.failed && intervention.what.contains("BTN-0403"), "{intervention:?}");
-    peer.until("intruding", async |peer| {
-        peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Intruding)
-    })
-    .await;
-    assert!(daemon.borrow_mut().is_running() && peer.lease_reports.iter().all(|lease_report| !lease_report.quiet));
-    let started_at = Instant::now();
-    peer.until("many intervals", async |_| started_at.elapsed() > Duration::from_secs(2)).await;
+    peer.until_health(ComponentHealth::Intruding).await;
+    assert!(daemon.is_running() && peer.lease_reports.iter().all(|lease_report| !lease_report.quiet));
+    peer.during(2, |_| {}).await;
     let numbers: std::collections::BTreeSet<u64> =
         peer.interventions.iter().map(|intervention| intervention.number).collect();
     assert_eq!(numbers.len(), 1, "reported once, not at every interval");
@@ -450,23 +393,20 @@ async fn component_stop_denied_by_policy_is_reported_as_failed() {
 #[tokio::test]
 async fn component_process_death_is_reported_immediately() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (_coordinator, mut peer) = env.connect().await;
     let non_exclusive =
-        baton_model::assignment::AssignedComponent { exclusive: false, ..daemon.borrow().watched(PROBE_INTERVAL) };
+        baton_model::assignment::AssignedComponent { exclusive: false, ..daemon.watched(PROBE_INTERVAL) };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![non_exclusive])]).await;
-    let health = |health: ComponentHealth| {
-        move |peer: &AgentConnection| peer.health_reports.iter().any(|seen| seen.health == health)
-    };
-    peer.until("failed", async |peer| health(ComponentHealth::Failed)(peer)).await;
+
+    peer.until_health(ComponentHealth::Failed).await;
     assert!(peer.lease_reports.iter().all(|lease_report| lease_report.quiet), "nothing exclusive is here");
-    daemon.borrow_mut().start();
-    peer.until("healthy", async |peer| health(ComponentHealth::Healthy)(peer)).await;
-    daemon.borrow_mut().kill();
+    daemon.start();
+    peer.until_health(ComponentHealth::Healthy).await;
+    daemon.kill();
     peer.until("failed at once", async |peer| {
-        assert!(!health(ComponentHealth::Unknown)(peer), "a death counts at once");
-        health(ComponentHealth::Failed)(peer)
+        assert!(!peer.has_health(ComponentHealth::Unknown), "a death counts at once");
+        peer.has_health(ComponentHealth::Failed)
     })
     .await;
 }
@@ -475,7 +415,7 @@ async fn component_process_death_is_reported_immediately() {
 async fn hung_agent_stops_feeding_watchdog() {
     use std::io::Read;
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let daemon = DummyDaemon::new(&mut env, "worker");
     let device = env.path("watchdog");
     let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
     rustix::fs::mknodat(rustix::fs::CWD, &device, rustix::fs::FileType::Fifo, mode, 0).expect("a pipe");
@@ -490,8 +430,7 @@ async fn hung_agent_stops_feeding_watchdog() {
         let length = reader.borrow_mut().read(&mut buffer).unwrap_or(0);
         buffer[..length].to_vec()
     };
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_primary(&mut env, &mut coordinator, &daemon, 60_000).await;
+    let (mut coordinator, mut peer) = start_primary(&mut env, &daemon, 60_000).await;
     for _ in 0..5 {
         peer.until("a sign of life", async |_| !take().is_empty()).await;
     }
@@ -507,10 +446,9 @@ async fn hung_agent_stops_feeding_watchdog() {
     peer.announce_leader(1).await;
     // On a standby there is nothing to fence, so the agent disarms the watchdog device. It does so by writing the Linux
     // watchdog's "magic close" character.
-    let standby = assignment(HostRole::Standby, 11, lease(60_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
+    let standby = assignment(HostRole::Standby, 11, lease(60_000), vec![daemon.watched(PROBE_INTERVAL)]);
     peer.assign((1, 11), &[standby]).await;
-    peer.until("the host to be fenced", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.quiet))
-        .await;
+    peer.until("the host to be fenced", async |peer| peer.is_fenced()).await;
     let mut last = Vec::new();
     until("the end", || {
         last.extend(take());
@@ -522,24 +460,20 @@ async fn hung_agent_stops_feeding_watchdog() {
 #[tokio::test]
 async fn agent_restarts_do_not_extend_wait_for_first_lease_renewal() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let peer = start_primary(&mut env, &mut coordinator, &daemon, 60_000).await;
-    daemon.borrow_mut().start();
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (_coordinator, peer) = start_primary(&mut env, &daemon, 60_000).await;
+    daemon.start();
     env.kill();
     drop(peer);
     let unresponsive = env.coordinator("c2").await;
-    let started = |env: &AgentTestEnv| {
-        let log = std::fs::read_to_string(env.path("log")).unwrap_or_default();
-        log.matches("agent started").count()
-    };
+
     for round in 2..8 {
         env.start(&[&unresponsive]);
-        until("its start", || started(&env) == round).await;
+        until("its start", || env.log().matches("agent started").count() == round).await;
         // A newly started agent waits a limited time for its first lease renewal. Kill each agent process before that
         // wait ends, to check that restarts do not extend it.
         tokio::time::sleep(Duration::from_millis(600)).await;
         env.kill();
     }
-    assert!(!daemon.borrow_mut().is_running(), "restarts must not extend the wait for the first renewal");
+    assert!(!daemon.is_running(), "restarts must not extend the wait for the first renewal");
 }

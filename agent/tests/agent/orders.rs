@@ -10,13 +10,10 @@ use std::{
 
 use baton_test_kit::poll::until;
 
-use crate::support::{
-    MockCoordinator, exec, order,
-    world::{AgentTestEnv, start_and_connect},
-};
+use crate::support::{MockCoordinator, exec, order, shell, shell_unless, world::AgentTestEnv};
 use baton_model::{
     order::TaskOrder,
-    outcome::{DryRunObservation, TaskOutcome},
+    outcome::{DryRunObservation, TaskOutcome, TaskReport},
     time::TimeSpan,
 };
 use baton_platform::{ca::CertificateOptions, clock::SystemClock};
@@ -25,18 +22,20 @@ use baton_wire::{agent as wire, host_resources};
 
 const LONG: TimeSpan = TimeSpan::from_secs(60);
 
+#[track_caller]
+fn assert_fault(report: &TaskReport, outcome: TaskOutcome, code: &str) {
+    assert!(report.outcome == outcome && report.fault.as_ref().is_some_and(|fault| fault.code == code), "{report:?}");
+}
+
 #[tokio::test]
 async fn task_sent_twice_is_executed_only_once() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let order = order("db1", "1", (1, 10), &format!("echo done | tee -a {}", env.path_string("effects")), LONG);
+    let (_coordinator, mut peer) = env.connect().await;
+    let order = order("1", (1, 10), &format!("echo done | tee -a {}", env.path_string("effects")), LONG);
     peer.execute(&order).await;
-    peer.execute(&order).await;
-    let report = peer.finished(&order.task).await;
+    let report = peer.run(&order).await;
     assert_eq!((report.outcome, report.output.head.as_str()), (TaskOutcome::Changed, "done\n"), "{report:?}");
-    peer.execute(&order).await;
-    assert_eq!(peer.finished(&order.task).await.outcome, TaskOutcome::Changed);
+    assert_eq!(peer.run(&order).await.outcome, TaskOutcome::Changed);
     peer.send(Down::Forget(pb::Forget { task: Some(wire::task_id(&order.task)) })).await;
     peer.execute(&order).await;
     assert_eq!(peer.declined(&order.task).await.code, "BTN-0434");
@@ -46,8 +45,7 @@ async fn task_sent_twice_is_executed_only_once() {
 #[tokio::test]
 async fn heartbeat_reports_free_host_resources() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let extract = |message: &Up| match message {
         Up::Heartbeat(beat) => host_resources::parse(beat),
         _ => None,
@@ -59,35 +57,24 @@ async fn heartbeat_reports_free_host_resources() {
 #[tokio::test]
 async fn agent_waits_for_slow_verification_after_action() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     // The command's `unless` check runs twice. Before the action, it fails immediately. After the action, it takes 11
     // seconds, which exceeds the agent's default timeout for verifying a result.
     let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 1 || sleep 11; exit 1", env.path_string("asked"));
-    let params =
-        serde_json::json!({ "argv": ["/bin/sh", "-c", "true"], "unless": { "argv": ["/bin/sh", "-c", unless] } });
-    let order = exec("db1", "1", (1, 10), params, LONG);
-    peer.execute(&order).await;
-    let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, TaskOutcome::Failed, "its effect was not seen: {report:?}");
-    assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0460"));
+    let params = shell_unless("true", &unless);
+    let report = peer.run(&exec("1", (1, 10), params, LONG)).await;
+    assert_fault(&report, TaskOutcome::Failed, "BTN-0460");
 }
 
 #[tokio::test]
 async fn agent_rechecks_host_state_until_effect_of_action_is_visible() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     // The command's `unless` check fails before the action and once right after it, as it would for a service that is
     // still busy. The third check passes.
     let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 3", env.path_string("asked"));
-    let params = serde_json::json!({
-        "argv": ["/bin/sh", "-c", format!("echo done >> {}", env.path_string("effects"))],
-        "unless": { "argv": ["/bin/sh", "-c", unless] },
-    });
-    let order = exec("db1", "1", (1, 10), params, LONG);
-    peer.execute(&order).await;
-    let report = peer.finished(&order.task).await;
+    let params = shell_unless(&format!("echo done >> {}", env.path_string("effects")), &unless);
+    let report = peer.run(&exec("1", (1, 10), params, LONG)).await;
     assert_eq!(report.outcome, TaskOutcome::Changed, "{report:?}");
     assert_eq!((env.line_count("asked"), env.line_count("effects")), (3, 1));
 }
@@ -95,37 +82,26 @@ async fn agent_rechecks_host_state_until_effect_of_action_is_visible() {
 #[tokio::test]
 async fn failed_verification_is_not_overridden_by_later_inconclusive_checks() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     // The command's `unless` check fails before the action and once right after it. Every later check kills itself, so
     // its result is inconclusive.
     let unless =
         format!("echo asked >> {0}; test $(wc -l < {0}) -le 2 && exit 1; kill -9 $$", env.path_string("asked"));
-    let params =
-        serde_json::json!({ "argv": ["/bin/sh", "-c", "true"], "unless": { "argv": ["/bin/sh", "-c", unless] } });
-    let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(3));
-    peer.execute(&order).await;
-    let report = peer.finished(&order.task).await;
+    let params = shell_unless("true", &unless);
+    let report = peer.run(&exec("1", (1, 10), params, TimeSpan::from_secs(3))).await;
     assert!(env.line_count("asked") > 2, "the check was repeated");
-    assert_eq!(report.outcome, TaskOutcome::Failed, "{report:?}");
-    assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0460"));
+    assert_fault(&report, TaskOutcome::Failed, "BTN-0460");
 }
 
 #[tokio::test]
 async fn timed_out_command_has_unknown_outcome() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let shell = |script: &str| serde_json::json!({ "argv": ["/bin/sh", "-c", script] });
+    let (_coordinator, mut peer) = env.connect().await;
     // The outcome must be unknown, because a killed command may have handed its work to another process. The effect
     // could still occur later.
-    let mut params = shell("exec sleep 600");
-    params["unless"] = shell(&format!("test -e {}", env.path_string("later")));
-    let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2));
-    peer.execute(&order).await;
-    let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, TaskOutcome::Unknown, "{report:?}");
-    assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0461"));
+    let params = shell_unless("exec sleep 600", &format!("test -e {}", env.path_string("later")));
+    let report = peer.run(&exec("1", (1, 10), params, TimeSpan::from_secs(2))).await;
+    assert_fault(&report, TaskOutcome::Unknown, "BTN-0461");
 }
 
 /// The error code must say that all processes were killed. The coordinator needs that code to continue after a
@@ -133,29 +109,21 @@ async fn timed_out_command_has_unknown_outcome() {
 #[tokio::test]
 async fn timed_out_idempotent_command_reports_all_processes_killed() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let params = serde_json::json!({ "argv": ["/bin/sh", "-c", "exec sleep 600"], "repeatable": true });
-    let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2));
-    peer.execute(&order).await;
-    let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, TaskOutcome::Unknown, "{report:?}");
-    assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0442"));
+    let report = peer.run(&exec("1", (1, 10), params, TimeSpan::from_secs(2))).await;
+    assert_fault(&report, TaskOutcome::Unknown, "BTN-0442");
 }
 
 #[tokio::test]
 async fn timeout_error_includes_advice_specific_to_the_action() {
     let mut env = AgentTestEnv::new();
     env.policy += "services = ['app']\n";
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let shell = |script: &str| serde_json::json!({ "argv": ["/bin/sh", "-c", script] });
+    let (_coordinator, mut peer) = env.connect().await;
     let commands = serde_json::json!({ "start": shell("true"), "stop": shell("true"), "status": shell("exit 3") });
     let params = serde_json::json!({ "name": "app", "manager": { "commands": commands } });
-    let order =
-        TaskOrder { action: "service.start".into(), ..exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2)) };
-    peer.execute(&order).await;
-    let fault = peer.finished(&order.task).await.fault.expect("the service never starts");
+    let order = TaskOrder { action: "service.start".into(), ..exec("1", (1, 10), params, TimeSpan::from_secs(2)) };
+    let fault = peer.run(&order).await.fault.expect("the service never starts");
     assert_eq!(fault.code, "BTN-0461", "{fault:?}");
     assert!(fault.message.contains("app did not start in time; last state:"), "{fault:?}");
     // The error's advice must point to the service's log before it suggests a longer timeout.
@@ -166,42 +134,30 @@ async fn timeout_error_includes_advice_specific_to_the_action() {
 #[tokio::test]
 async fn command_is_not_rerun_when_its_skip_check_is_inconclusive() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let (effects, quiet) = (env.path_string("effects"), env.path_string("quiet"));
     let unless = format!("if [ -e {quiet} ]; then kill -9 $$; fi; test -e {effects}");
-    let params = serde_json::json!({
-        "argv": ["/bin/sh", "-c", format!("echo done >> {effects}; touch {quiet}; exit 1")],
-        "unless": { "argv": ["/bin/sh", "-c", unless] },
-    });
-    let mut attempt = exec("db1", "1", (1, 10), params, LONG);
+    let params = shell_unless(&format!("echo done >> {effects}; touch {quiet}; exit 1"), &unless);
+    let mut attempt = exec("1", (1, 10), params, LONG);
     // The command changes the host and then exits with an error. The agent cannot detect the change, so it reports a
     // failure.
-    peer.execute(&attempt).await;
-    assert_eq!(peer.finished(&attempt.task).await.outcome, TaskOutcome::Failed);
+    assert_eq!(peer.run(&attempt).await.outcome, TaskOutcome::Failed);
     attempt.task.attempt += 1;
-    peer.execute(&attempt).await;
-    let report = peer.finished(&attempt.task).await;
-    assert_eq!(report.outcome, TaskOutcome::Failed, "{report:?}");
-    assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0466"));
+    let report = peer.run(&attempt).await;
+    assert_fault(&report, TaskOutcome::Failed, "BTN-0466");
     std::fs::remove_file(env.path("quiet")).expect("removed");
     attempt.task.attempt += 1;
-    peer.execute(&attempt).await;
-    assert_eq!(peer.finished(&attempt.task).await.outcome, TaskOutcome::Unchanged, "the check now sees the effect");
+    assert_eq!(peer.run(&attempt).await.outcome, TaskOutcome::Unchanged, "the check now sees the effect");
     assert_eq!(env.line_count("effects"), 1);
 }
 
 #[tokio::test]
 async fn task_cancelled_before_changing_host_is_reported_as_refused() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let (effects, asks) = (env.path_string("effects"), env.path_string("asks"));
-    let params = serde_json::json!({
-        "argv": ["/bin/sh", "-c", format!("echo done >> {effects}")],
-        "unless": { "argv": ["/bin/sh", "-c", format!("touch {asks}; sleep 600")] },
-    });
-    let order = exec("db1", "1", (1, 10), params, LONG);
+    let params = shell_unless(&format!("echo done >> {effects}"), &format!("touch {asks}; sleep 600"));
+    let order = exec("1", (1, 10), params, LONG);
     peer.execute(&order).await;
     until("the unless check", || env.path("asks").exists()).await;
     let mut fence = order.fence;
@@ -209,8 +165,7 @@ async fn task_cancelled_before_changing_host_is_reported_as_refused() {
     let raised = wire::AdvanceFencingTokenRequest { request: 99, run: order.task.run.clone(), fence };
     peer.send(Down::Raise(wire::raise(&raised))).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, TaskOutcome::Refused, "{report:?}");
-    assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0462"));
+    assert_fault(&report, TaskOutcome::Refused, "BTN-0462");
     assert_eq!(env.line_count("effects"), 0);
 }
 
@@ -223,17 +178,16 @@ async fn deposed_leader_is_rejected_after_new_term() {
     deposed.announce_leader(1).await;
     leader.announce_leader(2).await;
     let script = format!("echo done >> {}", env.path_string("effects"));
-    let stale = order("db1", "1", (1, 10), &script, LONG);
+    let stale = order("1", (1, 10), &script, LONG);
     deposed.execute(&stale).await;
     assert_eq!(deposed.declined(&stale.task).await.code, "BTN-0431");
     // The old leader cannot send tasks under the new leader's term either. The agent accepts a term only from the
     // coordinator that announced it.
-    let forged = order("db1", "2", (2, 10), &script, LONG);
+    let forged = order("2", (2, 10), &script, LONG);
     deposed.execute(&forged).await;
     assert_eq!(deposed.declined(&forged.task).await.code, "BTN-0432");
-    let good = order("db1", "3", (2, 10), &script, LONG);
-    leader.execute(&good).await;
-    assert_eq!(leader.finished(&good.task).await.outcome, TaskOutcome::Changed);
+    let good = order("3", (2, 10), &script, LONG);
+    assert_eq!(leader.run(&good).await.outcome, TaskOutcome::Changed);
     assert_eq!(env.line_count("effects"), 1);
 }
 
@@ -245,7 +199,7 @@ async fn task_outcome_is_sent_to_current_leader() {
     let (mut deposed, mut leader) = (old.accept_session().await, new.accept_session().await);
     deposed.announce_leader(1).await;
     let gate = env.path_string("gate");
-    let order = order("db1", "1", (1, 10), &format!("until [ -e {gate} ]; do sleep 0.05; done"), LONG);
+    let order = order("1", (1, 10), &format!("until [ -e {gate} ]; do sleep 0.05; done"), LONG);
     deposed.execute(&order).await;
     deposed.accepted(&order.task).await;
     assert_eq!(leader.announce_leader(2).await.open_tasks, std::slice::from_ref(&order.task));
@@ -256,10 +210,9 @@ async fn task_outcome_is_sent_to_current_leader() {
 #[tokio::test]
 async fn agent_cancels_older_tasks_before_acknowledging_new_fencing_token() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let (pid, late) = (env.path_string("pid"), env.path_string("late"));
-    let order = order("db1", "1", (1, 10), &format!("echo $$ > {pid}; sleep 300; echo late > {late}"), LONG);
+    let order = order("1", (1, 10), &format!("echo $$ > {pid}; sleep 300; echo late > {late}"), LONG);
     peer.execute(&order).await;
     until("the program", || env.line_count("pid") == 1).await;
     let mut fence = order.fence;
@@ -267,28 +220,25 @@ async fn agent_cancels_older_tasks_before_acknowledging_new_fencing_token() {
     let raised = wire::AdvanceFencingTokenRequest { request: 99, run: order.task.run.clone(), fence };
     peer.send(Down::Raise(wire::raise(&raised))).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, TaskOutcome::Unknown, "{report:?}");
-    assert_eq!(report.fault.expect("a fault").code, "BTN-0462");
+    assert_fault(&report, TaskOutcome::Unknown, "BTN-0462");
     assert_eq!(peer.acknowledged(99).await.index, 11);
     let pid: i32 = std::fs::read_to_string(&pid).expect("read").trim().parse().expect("a number");
     assert!(!Path::new(&format!("/proc/{pid}")).exists());
-    peer.execute(&crate::support::order("db1", "2", (1, 10), "true", LONG)).await;
-    let stale = crate::support::order("db1", "2", (1, 10), "true", LONG);
+    peer.execute(&crate::support::order("2", (1, 10), "true", LONG)).await;
+    let stale = crate::support::order("2", (1, 10), "true", LONG);
     assert_eq!(peer.declined(&stale.task).await.code, "BTN-0435");
 }
 
 #[tokio::test]
 async fn timed_out_task_is_killed_with_child_processes() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let pids = env.path_string("pids");
     let script = format!(
         "trap '' TERM; echo $$ >> {pids}; (trap '' TERM; sleep 300 & echo $! >> {pids}; wait) & wait; sleep 300"
     );
-    let order = order("db1", "1", (1, 10), &script, TimeSpan::from_secs(5));
-    peer.execute(&order).await;
-    let report = peer.finished(&order.task).await;
+    let order = order("1", (1, 10), &script, TimeSpan::from_secs(5));
+    let report = peer.run(&order).await;
     assert_eq!(report.fault.expect("a fault").code, "BTN-0461");
     assert_eq!(report.outcome, TaskOutcome::Unknown);
     for pid in std::fs::read_to_string(&pids).expect("read").lines() {
@@ -296,7 +246,7 @@ async fn timed_out_task_is_killed_with_child_processes() {
     }
 }
 
-fn is_running(pid: &str) -> bool {
+pub fn is_running(pid: &str) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat"))
         .is_ok_and(|stat| !stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with('Z')))
 }
@@ -308,21 +258,18 @@ async fn agent_enforces_policy_and_redacts_secrets_in_output() {
     std::fs::create_dir(env.path("secrets")).expect("made");
     std::fs::write(env.path("secrets/fdb"), "hunter2\n").expect("written");
     std::fs::set_permissions(env.path("secrets/fdb"), std::fs::Permissions::from_mode(0o600)).expect("set");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
 
-    let denied = exec("db1", "1", (1, 10), serde_json::json!({ "argv": ["/bin/rm", "--version"] }), LONG);
-    peer.execute(&denied).await;
-    let report = peer.finished(&denied.task).await;
+    let denied = exec("1", (1, 10), serde_json::json!({ "argv": ["/bin/rm", "--version"] }), LONG);
+    let report = peer.run(&denied).await;
     assert_eq!((report.outcome, report.fault.expect("a fault").code.as_str()), (TaskOutcome::Refused, "BTN-0403"));
 
     let params = serde_json::json!({
         "argv": ["/bin/sh", "-c", "i=0; while [ $i -lt 3000 ]; do echo \"$i $P\"; i=$((i+1)); done"],
         "environment": { "P": { "pieces": [{ "text": "pw=" }, { "secret": "fdb" }] } },
     });
-    let secret = exec("db1", "2", (1, 10), params, LONG);
-    peer.execute(&secret).await;
-    let report = peer.finished(&secret.task).await;
+    let secret = exec("2", (1, 10), params, LONG);
+    let report = peer.run(&secret).await;
     assert_eq!(report.outcome, TaskOutcome::Changed, "{report:?}");
     assert!(report.output.head.contains("0 pw=[secret fdb]\n"), "{report:?}");
     assert!(report.output.omitted_bytes > 0);
@@ -431,14 +378,13 @@ async fn agent_rejects_server_without_coordinator_certificate() {
 #[tokio::test]
 async fn undo_task_waits_for_cancelled_task_to_exit() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let effects = env.path_string("effects");
     let script = format!(
         "trap 'sleep 0.3; echo ended >> {effects}; exit' TERM; echo begun >> {effects}; while :; do sleep 0.05; done"
     );
-    let stale = order("db1", "1", (1, 10), &script, LONG);
-    let undo = order("db1", "undo", (1, 20), &format!("echo undone >> {effects}"), LONG);
+    let stale = order("1", (1, 10), &script, LONG);
+    let undo = order("undo", (1, 20), &format!("echo undone >> {effects}"), LONG);
     peer.execute(&stale).await;
     until("the effect", || env.line_count("effects") == 1).await;
     let fence = baton_model::fence::FencingToken { index: 15, ..stale.fence };
@@ -456,14 +402,13 @@ async fn undo_task_waits_for_cancelled_task_to_exit() {
 #[tokio::test]
 async fn new_run_waits_until_task_of_earlier_run_exits() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let effects = env.path_string("effects");
     let script = format!(
         "trap 'sleep 0.3; echo ended >> {effects}; exit' TERM; echo begun >> {effects}; while :; do sleep 0.05; done"
     );
-    let undo = order("db1", "undo", (1, 10), &script, LONG);
-    let mut next = order("db1", "1", (1, 20), &format!("echo next >> {effects}"), LONG);
+    let undo = order("undo", (1, 10), &script, LONG);
+    let mut next = order("1", (1, 20), &format!("echo next >> {effects}"), LONG);
     next.task.run = "g-2".parse().expect("a run");
     peer.execute(&undo).await;
     until("the effect", || env.line_count("effects") == 1).await;
@@ -488,9 +433,10 @@ async fn coordinator_name_must_match_its_certificate() {
     env.start(&[&impostor, &good]);
     good.accept_session().await.announce_leader(1).await;
     impostor.accept_session().await;
-    let log = || std::fs::read_to_string(env.path("log")).unwrap_or_default();
-    until("the refusal", || log().lines().any(|line| line.contains("rejected a coordinator") && line.contains("c2")))
-        .await;
+    until("the refusal", || {
+        env.log().lines().any(|line| line.contains("rejected a coordinator") && line.contains("c2"))
+    })
+    .await;
     // The agent closes the rejected session and retries, because the certificate may have been fixed.
     impostor.accept_session().await;
 }

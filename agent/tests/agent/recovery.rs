@@ -11,10 +11,14 @@ use std::{path::Path, time::Duration};
 
 use baton_test_kit::poll::until;
 
-use crate::support::world::{AgentTestEnv, start_and_connect};
+use crate::{
+    orders::is_running,
+    support::{
+        exec, shell,
+        world::{AgentTestEnv, start_and_connect},
+    },
+};
 use baton_model::{
-    fence::FencingToken,
-    ids::{StepId, TaskId},
     order::TaskOrder,
     outcome::{TaskOutcome, TaskReport},
     time::TimeSpan,
@@ -30,18 +34,7 @@ const KILLS_MAX: u32 = 3;
 const MAX_KILL_DELAY_MS: u64 = 700;
 
 fn order(action: &str, params: Value) -> TaskOrder {
-    let run = "g-1".parse().expect("a run");
-    let task = TaskId { run, step: StepId("1".into()), host: "db1".parse().expect("a host"), attempt: 1 };
-    let fence = FencingToken { generation: 1, term: 1, index: 10 };
-    TaskOrder {
-        task,
-        fence,
-        action: action.to_owned(),
-        params,
-        timeout: TimeSpan::from_secs(60),
-        discard_permits: None,
-        is_planned_move: false,
-    }
+    TaskOrder { action: action.to_owned(), ..exec("1", (1, 10), params, TimeSpan::from_secs(60)) }
 }
 
 /// Sends a task to the agent, and kills and restarts the agent a random number of times, each time under a new leader.
@@ -90,20 +83,14 @@ async fn service_start_survives_agent_crashes_without_duplicate_process() {
             "sleep 0.2; setsid sh -c 'echo $$ >> {pids}; echo $$ > {pid}; exec sleep 1000' >/dev/null 2>&1 & sleep 0.4"
         );
         let status = format!("kill -0 $(cat {pid} 2>/dev/null) 2>/dev/null || exit 3");
-        let shell = |script: &str| json!({ "argv": ["/bin/sh", "-c", script] });
         let manager =
             json!({ "commands": { "start": shell(&start), "stop": shell("true"), "status": shell(&status) } });
         env.policy.push_str("services = ['app']\n");
-        let report = run_with_kills(
-            &mut env,
-            order("service.start", json!({ "name": "app", "manager": manager })),
-            seed,
-            nothing,
-        )
-        .await;
+        let params = json!({ "name": "app", "manager": manager });
+        let report = run_with_kills(&mut env, order("service.start", params), seed, nothing).await;
         let text = std::fs::read_to_string(&pids).unwrap_or_default();
         let started: Vec<i32> = text.lines().map(|line| line.parse().expect("a pid")).collect();
-        let running: Vec<&i32> = started.iter().filter(|pid| is_running(**pid)).collect();
+        let running: Vec<&i32> = started.iter().filter(|pid| is_running(&pid.to_string())).collect();
         let count = running.len();
         running.into_iter().for_each(|pid| appliances::signal(*pid, 9));
         assert_succeeded(&report, seed);
@@ -124,7 +111,7 @@ async fn process_stop_completes_despite_agent_crashes() {
         env.policy = env.policy.replace("['/bin/sh']", &format!("['/bin/sh', '{}']", env.path_string("worker")));
         let params = json!({ "program": env.path_string("worker"), "grace": "5s", "settle": "300ms" });
         let report = run_with_kills(&mut env, order("process.stop", params), seed, nothing).await;
-        let gone = !is_running(child.id().cast_signed());
+        let gone = !is_running(&child.id().to_string());
         child.kill().ok();
         child.wait().expect("waited for");
         assert_succeeded(&report, seed);
@@ -230,9 +217,4 @@ async fn slony_init_completes_despite_agent_crashes() {
             servers.act("slony.drop", params).await.expect("dropped for the next round");
         }
     }
-}
-
-fn is_running(pid: i32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
-    stat.is_ok_and(|stat| !stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with('Z')))
 }

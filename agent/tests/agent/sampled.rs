@@ -3,10 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{
-    AgentConnection,
-    world::{AgentTestEnv, start_and_connect},
-};
+use crate::support::{AgentConnection, world::AgentTestEnv};
 use baton_model::outcome::Fault;
 use baton_proto::v1::{self as pb, from_agent::Message as Up, to_agent::Message as Down};
 use baton_wire::agent as wire;
@@ -28,8 +25,7 @@ async fn sample(peer: &mut AgentConnection, action: &str, params: Value, timeout
 #[tokio::test]
 async fn agent_rejects_mutating_actions_outside_a_run() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let until = |script: &str| json!({ "argv": ["/bin/sh", "-c", script] });
     let found = |output: &str| Ok(json!({ "exit_code": 0, "output": output, "left_out": 0 }));
     assert_eq!(sample(&mut peer, "wait.until", until("echo lag 7"), 5000).await, found("lag 7"));

@@ -22,7 +22,6 @@ use baton_agent::{
 use baton_model::{
     assignment::{HostRole, RoleAssignment},
     group::Lease,
-    ids::Epoch,
     outcome::TaskOutcome,
     time::TimeSpan,
 };
@@ -41,7 +40,10 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::support::{MockCoordinator, agent_identity, create_ca, order};
+use crate::{
+    daemon::assignment,
+    support::{MockCoordinator, agent_identity, create_ca, order},
+};
 
 const LEASE_DURATION: TimeSpan = TimeSpan(60_000);
 
@@ -64,6 +66,29 @@ impl Clock for SuspendableClock {
     }
 }
 
+pub fn executor_options(
+    directory: &Path,
+    clock: Arc<dyn Clock>,
+    host_state: SharedHostState,
+) -> executor::ExecutorOptions {
+    let policy = Policy::parse(&directory.join("policy.toml"), "programs = ['/bin/sh']").expect("a policy");
+    executor::ExecutorOptions {
+        host_name: "db1".parse().expect("a name"),
+        state_directory: directory.to_owned(),
+        runner: ActionRunner {
+            policy: Arc::new(ArcSwap::from_pointee(policy)),
+            secrets: Arc::new(SecretStore::new(Default::default())),
+            host: HostServiceEnvironment::default(),
+            bind: Arc::new(baton_agent::bind),
+        },
+        clock,
+        tasks_max: 4,
+        observations_max: 4,
+        crash: Arc::new(failpoints::NoFailpoints),
+        host_state,
+    }
+}
+
 /// Runs an executor, and its session with `address`, until the result is dropped.
 fn start_agent(
     authority: &CertificateAuthority,
@@ -74,22 +99,7 @@ fn start_agent(
     let tls_identity = ReloadableTlsIdentity::load(agent_identity(authority, directory, "db1")).expect("an identity");
     let journal = Journal::open(&directory.join("journal.redb")).expect("a journal");
     let host_state = SharedHostState::new(clock.clone(), journal.ledger());
-    let policy = Policy::parse(&directory.join("policy.toml"), "programs = ['/bin/sh']").expect("a policy");
-    let options = executor::ExecutorOptions {
-        host_name: "db1".parse().expect("a name"),
-        state_directory: directory.to_owned(),
-        runner: ActionRunner {
-            policy: Arc::new(ArcSwap::from_pointee(policy)),
-            secrets: Arc::new(SecretStore::new(Default::default())),
-            host: HostServiceEnvironment::default(),
-            bind: Arc::new(baton_agent::bind),
-        },
-        clock: clock.clone(),
-        tasks_max: 4,
-        observations_max: 4,
-        crash: Arc::new(failpoints::NoFailpoints),
-        host_state: host_state.clone(),
-    };
+    let options = executor_options(directory, clock.clone(), host_state.clone());
     let (executor, handle) = TaskExecutor::new(options, journal);
     let stop = CancellationToken::new();
     tokio::spawn(executor.run(stop.clone()));
@@ -160,42 +170,22 @@ async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
     let mut peer = coordinator.accept_session().await;
     peer.announce_leader(1).await;
     let lease = Some(Lease { lasts: LEASE_DURATION, stop_within: TimeSpan(1_000) });
-    let group = "g".parse().expect("a name");
-    let (epoch, member, components) = (Epoch(3), None, Vec::new());
+    let standby = assignment(HostRole::Standby, 10, lease, Vec::new());
     peer.confirmed_term = 1;
-    peer.assign(
-        (1, 10),
-        &[RoleAssignment {
-            group,
-            epoch,
-            index: 10,
-            member,
-            part: HostRole::Standby,
-            lease,
-            components,
-            forced: false,
-            fast_detection: None,
-            failsafe_standbys: Default::default(),
-            supervision: Default::default(),
-        }],
-    )
-    .await;
-    peer.assigned(10).await;
+    peer.assign_and_wait(RoleAssignment { member: None, ..standby }).await;
     let effects = directory.path().join("effects").display().to_string();
     let script = format!("echo done >> {effects}");
-    let before = order("db1", "1", (1, 10), &script, LEASE_DURATION);
-    peer.execute(&before).await;
-    assert_eq!(peer.finished(&before.task).await.outcome, TaskOutcome::Changed);
+    let before = order("1", (1, 10), &script, LEASE_DURATION);
+    assert_eq!(peer.run(&before).await.outcome, TaskOutcome::Changed);
 
     // Simulate a system suspend that is longer than the lease. The agent's pause detection does not notice it. The
     // agent must still reject the next message, because its last heartbeat response is now too old.
     clock.slept_ms.store(LEASE_DURATION.0 + 1_000, Ordering::SeqCst);
-    let late = order("db1", "2", (1, 11), &script, LEASE_DURATION);
+    let late = order("2", (1, 11), &script, LEASE_DURATION);
     peer.execute(&late).await;
     let mut new_peer = coordinator.accept_session().await;
     assert!(!new_peer.announce_leader(1).await.open_tasks.contains(&late.task), "the stale task was not accepted");
     new_peer.confirmed_term = 1;
-    new_peer.execute(&late).await;
-    assert_eq!(new_peer.finished(&late.task).await.outcome, TaskOutcome::Changed);
+    assert_eq!(new_peer.run(&late).await.outcome, TaskOutcome::Changed);
     assert_eq!(std::fs::read_to_string(&effects).expect("read").lines().count(), 2);
 }

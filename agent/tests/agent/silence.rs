@@ -3,13 +3,10 @@
 
 mod share;
 
-use std::{cell::RefCell, fs::File, io::Write, os::unix::fs::OpenOptionsExt};
+use std::{fs::File, io::Write, os::unix::fs::OpenOptionsExt};
 
 use crate::daemon::{DummyDaemon, assignment, lease};
-use crate::support::{
-    exec, order,
-    world::{AgentTestEnv, start_and_connect},
-};
+use crate::support::{exec, order, world::AgentTestEnv};
 use baton_model::{
     assignment::{ComponentHealth, HostRole},
     order::TaskOrder,
@@ -30,19 +27,13 @@ async fn hung_network_share_does_not_block_lease_or_other_tasks() {
     }
     let mut env = AgentTestEnv::new();
     let root = env.directory.path().canonicalize().expect("real");
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let daemon = DummyDaemon::new(&mut env, "worker");
     let _share = HungNetworkShare::at(&root.join("share"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let primary = assignment(HostRole::Primary, 10, lease(20_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
-    peer.renew(1, std::slice::from_ref(&primary));
-    peer.assign((1, 10), &[primary]).await;
-    peer.assigned(10).await;
-    peer.until("the lease", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0))
-        .await;
-    daemon.borrow_mut().start();
-    peer.until("healthy", async |peer| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy))
-        .await;
+    let (_coordinator, mut peer) = env.connect().await;
+    let primary = assignment(HostRole::Primary, 10, lease(20_000), vec![daemon.watched(PROBE_INTERVAL)]);
+    peer.grant_lease(&primary).await;
+    daemon.start();
+    peer.until_health(ComponentHealth::Healthy).await;
 
     // Request the same action both as a dry run and as a real task.
     let params = serde_json::json!({ "from": root.join("share/log1.trn"), "to": root.join("log1.trn") });
@@ -54,12 +45,11 @@ async fn hung_network_share_does_not_block_lease_or_other_tasks() {
         timeout_ms: timeout.0,
     }))
     .await;
-    let copy = TaskOrder { action: "file.copy".into(), ..exec("db1", "1", (1, 10), params, timeout) };
+    let copy = TaskOrder { action: "file.copy".into(), ..exec("1", (1, 10), params, timeout) };
     peer.execute(&copy).await;
     peer.accepted(&copy.task).await;
-    let other = order("db1", "2", (1, 10), &format!("echo done >> {}", env.path_string("effects")), LONG);
-    peer.execute(&other).await;
-    assert_eq!(peer.finished(&other.task).await.outcome, TaskOutcome::Changed);
+    let other = order("2", (1, 10), &format!("echo done >> {}", env.path_string("effects")), LONG);
+    assert_eq!(peer.run(&other).await.outcome, TaskOutcome::Changed);
     let report = peer.finished(&copy.task).await;
     assert_eq!((report.outcome, report.fault.expect("a fault").code.as_str()), (TaskOutcome::Failed, "BTN-0467"));
     let observed = |message: &Up| match message {
@@ -72,13 +62,10 @@ async fn hung_network_share_does_not_block_lease_or_other_tasks() {
         None => peer.wait("Observed", observed).await,
     };
     assert_eq!(answer.expect_err("the share hangs").code, "BTN-0467");
-    assert!(
-        daemon.borrow_mut().is_running() && peer.interventions.is_empty(),
-        "the lease expired: {:?}",
-        peer.interventions
-    );
+    assert!(daemon.is_running() && peer.interventions.is_empty(), "the lease expired: {:?}", peer.interventions);
 }
 
+/// The failure that cuts off a host's network may also block the disk that holds its log.
 #[tokio::test]
 async fn fencing_works_while_log_pipe_is_full() {
     let mut env = AgentTestEnv::new();
@@ -90,12 +77,9 @@ async fn fencing_works_while_log_pipe_is_full() {
     // Fill the pipe, so that the agent's next log write blocks.
     while full_pipe.write(&[b'x'; 512]).is_ok_and(|written| written > 0) {}
     env.configuration = format!("log.file = {log:?}\n");
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let standby = assignment(HostRole::Standby, 10, None, vec![daemon.borrow().watched(PROBE_INTERVAL)]);
-    peer.assign((1, 10), &[standby]).await;
-    peer.assigned(10).await;
-    daemon.borrow_mut().start();
-    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (_coordinator, mut peer) = env.connect().await;
+    peer.assign_and_wait(assignment(HostRole::Standby, 10, None, vec![daemon.watched(PROBE_INTERVAL)])).await;
+    daemon.start();
+    peer.until_stopped(&daemon).await;
 }

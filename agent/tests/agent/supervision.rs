@@ -2,18 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use arc_swap::ArcSwap;
 use baton_agent::{
-    executor::{self, TaskExecutor, failpoints},
+    executor::TaskExecutor,
     fencing::{
         supervisor,
         watchdog::{SimulatedWatchdog, Watchdog},
     },
-    policy::Policy,
-    runner::ActionRunner,
-    secrets::SecretStore,
     state::{journal::Journal, shared_state::SharedHostState},
-    system::HostServiceEnvironment,
 };
 use baton_model::time::TimeSpan;
 use baton_platform::{clock::SystemClock, random::RandomSource};
@@ -37,24 +32,8 @@ async fn fencing_supervisor_signals_shutdown_when_it_panics() {
     let journal = Journal::open(&directory.path().join("journal.redb")).expect("a journal");
     let clock = Arc::new(SystemClock::new());
     let host_state = SharedHostState::new(clock.clone(), journal.ledger());
-    let policy = Policy::parse(&directory.path().join("policy.toml"), "").expect("a policy");
-    let performer = ActionRunner {
-        policy: Arc::new(ArcSwap::from_pointee(policy)),
-        secrets: Arc::new(SecretStore::new(Default::default())),
-        host: HostServiceEnvironment::default(),
-        bind: Arc::new(baton_agent::bind),
-    };
-    let options = executor::ExecutorOptions {
-        host_name: "db1".parse().expect("a name"),
-        state_directory: directory.path().to_owned(),
-        runner: performer.clone(),
-        clock: clock.clone(),
-        tasks_max: 1,
-        observations_max: 1,
-        crash: Arc::new(failpoints::NoFailpoints),
-        host_state: host_state.clone(),
-    };
-    let host_name = options.host_name.clone();
+    let options = crate::session::executor_options(directory.path(), clock.clone(), host_state.clone());
+    let (host_name, performer) = (options.host_name.clone(), options.runner.clone());
     let (_executor, executor) = TaskExecutor::new(options, journal);
     let (random, watchdog) = (RandomSource::from_seed(1), Watchdog::simulated(Box::new(PanickingWatchdogTimer)));
     let options =

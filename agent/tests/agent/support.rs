@@ -2,11 +2,16 @@
 
 pub mod world;
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use baton_model::{
     assignment::{
-        AgentIntervention, ComponentProbeResult, LeaseRenewalMessage, LeaseReport, RoleAssignment, RoleAssignmentList,
+        AgentIntervention, ComponentHealth, ComponentProbeResult, LeaseRenewalMessage, LeaseReport, RoleAssignment,
+        RoleAssignmentList,
     },
     fence::{FencingToken, LeaderTerm},
     ids::{StepId, TaskId},
@@ -28,10 +33,13 @@ use baton_proto::v1::{
     to_agent::Message as Down,
 };
 use baton_wire::{agent as wire, assignment};
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
+
+use crate::daemon::DummyDaemon;
 
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The heartbeat period. It is long because an agent closes its session after five unanswered heartbeats, and a busy
@@ -281,6 +289,50 @@ impl AgentConnection {
         }
     }
 
+    /// Repeats a check for this long, and answers heartbeats meanwhile.
+    pub async fn during(&mut self, seconds: u64, check: impl Fn(&AgentConnection)) {
+        let started = Instant::now();
+        self.until("time to pass", async |peer| {
+            check(peer);
+            started.elapsed() > Duration::from_secs(seconds)
+        })
+        .await;
+    }
+
+    pub fn is_fenced(&self) -> bool {
+        self.lease_reports.iter().any(|report| report.quiet)
+    }
+
+    pub fn has_lease(&self) -> bool {
+        self.lease_reports.iter().any(|report| report.lease_left.0 > 0)
+    }
+
+    pub fn has_health(&self, health: ComponentHealth) -> bool {
+        self.health_reports.iter().any(|seen| seen.health == health)
+    }
+
+    pub async fn until_health(&mut self, health: ComponentHealth) {
+        self.until(&format!("a component that is {health:?}"), async |peer| peer.has_health(health)).await;
+    }
+
+    pub async fn until_stopped(&mut self, daemon: &DummyDaemon) {
+        self.until("the component to stop", async |_| !daemon.is_running()).await;
+    }
+
+    /// Sends the assignment in term 1, and waits until the agent has accepted it.
+    pub async fn assign_and_wait(&mut self, assignment: RoleAssignment) {
+        let index = assignment.index;
+        self.assign((1, index), &[assignment]).await;
+        self.assigned(index).await;
+    }
+
+    /// Sends the assignment in term 1, renews its lease from now on, and waits until the agent holds the lease.
+    pub async fn grant_lease(&mut self, primary: &RoleAssignment) {
+        self.renew(1, std::slice::from_ref(primary));
+        self.assign_and_wait(primary.clone()).await;
+        self.until("the lease", async |peer| peer.has_lease()).await;
+    }
+
     /// Sends role assignments with the given leader term and Raft log index, without waiting for the response.
     pub async fn assign(&self, (term, index): (u64, u64), assignments: &[RoleAssignment]) {
         let fence = FencingToken { generation: 1, term, index };
@@ -329,6 +381,12 @@ impl AgentConnection {
         self.send(Down::Execute(wire::execute(order))).await;
     }
 
+    /// Sends the task and waits for its report.
+    pub async fn run(&mut self, order: &TaskOrder) -> TaskReport {
+        self.execute(order).await;
+        self.finished(&order.task).await
+    }
+
     pub async fn accepted(&mut self, task: &TaskId) {
         let expected = wire::task_id(task);
         self.wait("Accepted", |message| match message {
@@ -361,22 +419,26 @@ impl AgentConnection {
     }
 }
 
-/// Builds the task order (the command sent to the agent) that runs a shell script with `exec.run`.
-pub fn order(host: &str, step: &str, (term, index): (u64, u64), script: &str, timeout: TimeSpan) -> TaskOrder {
-    exec(host, step, (term, index), serde_json::json!({ "argv": ["/bin/sh", "-c", script] }), timeout)
+/// The parameters of a command that runs a shell script.
+pub fn shell(script: &str) -> Value {
+    json!({ "argv": ["/bin/sh", "-c", script] })
 }
 
-pub fn exec(
-    host: &str,
-    step: &str,
-    (term, index): (u64, u64),
-    params: serde_json::Value,
-    timeout: TimeSpan,
-) -> TaskOrder {
+/// Like [`shell`], but the script is skipped if the script `unless` succeeds.
+pub fn shell_unless(script: &str, unless: &str) -> Value {
+    json!({ "argv": ["/bin/sh", "-c", script], "unless": shell(unless) })
+}
+
+/// Builds the task order (the command sent to the agent) that runs a shell script with `exec.run`.
+pub fn order(step: &str, fence: (u64, u64), script: &str, timeout: TimeSpan) -> TaskOrder {
+    exec(step, fence, shell(script), timeout)
+}
+
+pub fn exec(step: &str, (term, index): (u64, u64), params: Value, timeout: TimeSpan) -> TaskOrder {
     let task = TaskId {
         run: "g-1".parse().expect("a run"),
         step: StepId(step.to_owned()),
-        host: host.parse().expect("a host"),
+        host: "db1".parse().expect("a host"),
         attempt: 1,
     };
     TaskOrder {

@@ -6,20 +6,17 @@ mod nginx;
 mod units;
 mod host;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::daemon::assignment;
-use crate::support::{
-    AgentConnection,
-    world::{AgentTestEnv, start_and_connect},
-};
+use crate::support::{AgentConnection, world::AgentTestEnv};
 use baton_agent::probe::{HealthProbe, ProbeResult};
 use baton_model::{
     assignment::{AssignedComponent, ComponentHealth, HostRole, StopAction},
     group::ComponentProbe,
     time::TimeSpan,
 };
-use host::{LONG, VirtualHost};
+use host::{LONG, VirtualHost, eventually};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -32,13 +29,8 @@ async fn wait_for_signal(probe: &mut HealthProbe, by: &str) {
 /// Polls until the probe reports a healthy service. Waiting for a D-Bus signal is not enough, because it may belong to
 /// an earlier change.
 async fn wait_until_healthy(probe: &mut HealthProbe, host: &VirtualHost) {
-    timeout(LONG, async {
-        while !matches!(probe.check(&host.context()).await, ProbeResult::Healthy(_)) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await
-    .expect("the service becomes healthy");
+    let is_healthy = async || matches!(probe.check(&host.context()).await, ProbeResult::Healthy(_));
+    eventually("the service is healthy", is_healthy).await;
 }
 
 /// Discards the D-Bus signals that earlier changes have queued for the probe. No more arrive until the probe runs
@@ -153,8 +145,7 @@ async fn host_is_not_reported_fenced_while_systemd_unit_is_stopping() {
     let mut env = AgentTestEnv::new();
     env.policy = "programs = ['/bin/sh']\nservices = ['moverd']\n".to_owned();
     env.configuration = format!("bus = {:?}\n", host.address());
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     host.systemctl(&["start", "moverd"]).await;
     let service = json!({ "name": "moverd", "manager": "systemd" });
     let script = "echo stopped >> $0; stopping=$1; shift; \"$@\" && until test -e $stopping; do sleep 0.05; done";
@@ -171,23 +162,17 @@ async fn host_is_not_reported_fenced_while_systemd_unit_is_stopping() {
         stop: Some(StopAction { action: "exec.run".into(), params: json!({ "argv": argv }) }),
     };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
-    let is_fenced = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.quiet);
     let reports_stopping = |peer: &AgentConnection| {
         let is_deactivating = |what: &str| what.contains("deactivating");
         peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Intruding && is_deactivating(&seen.what))
     };
     peer.until("the unit to start deactivating", async |peer| {
-        assert!(!is_fenced(peer), "{:?}", peer.health_reports);
+        assert!(!peer.is_fenced(), "{:?}", peer.health_reports);
         reports_stopping(peer)
     })
     .await;
-    let begun = Instant::now();
-    peer.until("many intervals", async |peer| {
-        assert!(!is_fenced(peer), "{:?}", peer.health_reports);
-        begun.elapsed() > Duration::from_secs(2)
-    })
-    .await;
+    peer.during(2, |peer| assert!(!peer.is_fenced(), "{:?}", peer.health_reports)).await;
     std::fs::write(host.path("/run/allowed"), "").expect("written");
-    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
+    peer.until("the host to be fenced", async |peer| peer.is_fenced()).await;
     assert_eq!(env.line_count("stops"), 1);
 }

@@ -1,7 +1,5 @@
 //! Tests the load balancer endpoints: a host is reported as primary only while that is certain.
 
-use std::cell::RefCell;
-
 use baton_model::assignment::HostRole;
 use baton_proto::v1 as pb;
 use baton_test_kit::poll::until;
@@ -9,7 +7,7 @@ use baton_test_kit::poll::until;
 use super::{PROBE_INTERVAL, start_primary};
 use crate::{
     daemon::{DummyDaemon, assignment, lease},
-    support::world::{AgentTestEnv, start_and_connect},
+    support::world::AgentTestEnv,
 };
 
 /// Sends a GET request, as a load balancer would. Returns the status code and body.
@@ -29,9 +27,8 @@ async fn primary_endpoint_returns_200_only_while_lease_is_valid() {
     let mut env = AgentTestEnv::new();
     let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
     env.configuration = format!("[http]\nlisten = \"127.0.0.1:{port}\"\nmetrics = true\n");
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_primary(&mut env, &mut coordinator, &daemon, 3_000).await;
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let (coordinator, mut peer) = start_primary(&mut env, &daemon, 3_000).await;
     let group = assignment(HostRole::Primary, 10, lease(3_000), Vec::new()).group;
     let primary_path = format!("/groups/{group}/primary");
     let (status, body) = http_get(port, &primary_path);
@@ -45,18 +42,15 @@ async fn primary_endpoint_returns_200_only_while_lease_is_valid() {
     let has_metric = |beginning: &str| metrics.lines().any(|line| line.starts_with(beginning));
     let left = format!("baton_agent_lease_left_seconds{{group=\"{group}\"}} ");
     assert!(has_metric("baton_agent_coordinators 1") && has_metric(&left), "{metrics}");
-    let standby = assignment(HostRole::Standby, 11, lease(3_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
-    peer.assign((1, 11), &[standby]).await;
-    peer.assigned(11).await;
+    peer.assign_and_wait(assignment(HostRole::Standby, 11, lease(3_000), vec![daemon.watched(PROBE_INTERVAL)])).await;
     assert_eq!(http_get(port, &primary_path).0, 503);
     assert_eq!(http_get(port, &format!("/groups/{group}/standby")).0, 200);
     // Make the host primary again in a new epoch, then let its lease expire. The HTTP endpoint must stop reporting the
     // host as primary, even though no coordinator has told it to.
-    let mut again = assignment(HostRole::Primary, 12, lease(3_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
+    let mut again = assignment(HostRole::Primary, 12, lease(3_000), vec![daemon.watched(PROBE_INTERVAL)]);
     again.epoch.0 += 1;
     peer.renew(1, std::slice::from_ref(&again));
-    peer.assign((1, 12), &[again]).await;
-    peer.assigned(12).await;
+    peer.assign_and_wait(again).await;
     peer.until("the lease", async |peer| peer.lease_reports.iter().any(|t| t.index == 12 && t.lease_left.0 > 0)).await;
     assert_eq!(http_get(port, &primary_path).0, 200);
     drop(peer);
@@ -71,8 +65,7 @@ async fn primary_endpoint_needs_coordinator_confirmation_if_group_has_no_lease()
     let mut env = AgentTestEnv::new();
     let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
     env.configuration = format!("[http]\nlisten = \"127.0.0.1:{port}\"\n");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (coordinator, mut peer) = env.connect().await;
     let primary = assignment(HostRole::Primary, 10, None, Vec::new());
     let primary_path = format!("/groups/{}/primary", primary.group);
     // The coordinator responds to heartbeats, but does not confirm this host's role in any group.

@@ -1,10 +1,7 @@
 //! Tests fencing when the agent cannot check whether a component is running. The agent stops such a component anyway. A
 //! component that is not installed is not reported as running.
 
-use std::{
-    cell::RefCell,
-    time::{Duration, Instant},
-};
+use std::time::Instant;
 
 use baton_model::{
     assignment::{AssignedComponent, ComponentHealth, HostRole, StopAction},
@@ -16,10 +13,7 @@ use baton_test_kit::poll::until;
 use super::PROBE_INTERVAL;
 use crate::{
     daemon::{DummyDaemon, assignment, lease},
-    support::{
-        AgentConnection,
-        world::{AgentTestEnv, start_and_connect},
-    },
+    support::{AgentConnection, world::AgentTestEnv},
 };
 
 #[tokio::test]
@@ -41,18 +35,17 @@ async fn component_is_stopped_even_if_its_check_needs_missing_secret() {
 /// receives the path of a missing program, and builds a check that uses it.
 async fn assert_stopped_despite_broken_check(unless: impl Fn(&str) -> serde_json::Value) {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let missing_path = missing_program(&mut env);
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let stop = Some(kill_unless(daemon.borrow_mut().start(), unless(&missing_path)));
-    let watched = AssignedComponent { stop, ..daemon.borrow().watched(PROBE_INTERVAL) };
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let missing_path = env.allow_program("nowhere");
+    let (_coordinator, mut peer) = env.connect().await;
+    let stop = Some(kill_unless(daemon.start(), unless(&missing_path)));
+    let watched = AssignedComponent { stop, ..daemon.watched(PROBE_INTERVAL) };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
-    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
-    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
+    peer.until_stopped(&daemon).await;
+    peer.until("the host to be fenced", async |peer| peer.is_fenced()).await;
     assert!(peer.interventions.iter().all(|intervention| !intervention.failed), "{:?}", peer.interventions);
     // The host must keep being reported as fenced, although the stop action's `unless` check can never run.
-    assert_stays_true(&mut peer, async |peer| assert!(is_fenced(peer), "{:?}", peer.health_reports)).await;
+    peer.during(2, |peer| assert!(peer.is_fenced(), "{:?}", peer.health_reports)).await;
 }
 
 /// The test's stop command sends a signal and returns immediately, as many real stop commands do.
@@ -79,22 +72,21 @@ async fn component_that_exits_slowly_is_eventually_reported_as_stopped() {
 /// Stops a component that exits slowly. Returns the session once the host is fenced.
 async fn stop_slow_component(seconds: f32, has_working_check: bool, stop: impl Fn(u32) -> String) -> AgentConnection {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::slow(&mut env, "worker", seconds));
-    let missing_path = missing_program(&mut env);
+    let daemon = DummyDaemon::slow(&mut env, "worker", seconds);
+    let missing_path = env.allow_program("nowhere");
     let once = env.path_string("once");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let pid = daemon.borrow_mut().start();
-    until("its signal handlers", || daemon.borrow().is_up()).await;
+    let (_coordinator, mut peer) = env.connect().await;
+    let pid = daemon.start();
+    until("its signal handlers", || daemon.is_up()).await;
     let mut stop = unless_missing(&missing_path, &["/bin/sh", "-c", &stop(pid), &once]);
     if has_working_check {
         stop.params["unless"] = serde_json::json!({ "argv": ["/bin/sh", "-c", format!("! kill -0 {pid}")] });
     }
-    let watched = AssignedComponent { stop: Some(stop), ..daemon.borrow().watched(PROBE_INTERVAL) };
+    let watched = AssignedComponent { stop: Some(stop), ..daemon.watched(PROBE_INTERVAL) };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
     // Also wait for the process to exit. Until then, the stop action's `unless` check would report the component as
     // running.
-    peer.until("the host to be fenced", async |peer| !daemon.borrow_mut().is_running() && is_fenced(peer)).await;
+    peer.until("the host to be fenced", async |peer| !daemon.is_running() && peer.is_fenced()).await;
     peer
 }
 
@@ -103,11 +95,10 @@ async fn stop_slow_component(seconds: f32, has_working_check: bool, stop: impl F
 #[tokio::test]
 async fn stop_is_not_confirmed_while_probe_still_sees_component_running() {
     let mut env = AgentTestEnv::new();
-    let missing_path = missing_program(&mut env);
+    let missing_path = env.allow_program("nowhere");
     let (once, up) = (env.path_string("once"), env.path_string("up"));
     std::fs::write(&up, "").expect("written");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     // This stop command leaves the component running, and succeeds only on its first run.
     let stop = unless_missing(&missing_path, &["/bin/sh", "-c", "mkdir $0", &once]);
     let watched = component_with_command_probe(&["/bin/sh", "-c", "test -e $0", &up], stop);
@@ -119,9 +110,9 @@ async fn stop_is_not_confirmed_while_probe_still_sees_component_running() {
     };
     peer.until("the failed stop report", async |peer| fails(peer)).await;
     std::fs::remove_file(&up).expect("removed");
-    assert_stays_true(&mut peer, async |peer| assert!(!is_fenced(peer), "{:?}", peer.health_reports)).await;
+    peer.during(2, |peer| assert!(!peer.is_fenced(), "{:?}", peer.health_reports)).await;
     std::fs::remove_dir(&once).expect("removed");
-    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
+    peer.until("the host to be fenced", async |peer| peer.is_fenced()).await;
 }
 
 #[tokio::test]
@@ -140,10 +131,9 @@ async fn hung_probe_does_not_block_next_stop() {
 /// reports the component as stopped, and starts hanging later.
 async fn assert_stopped_on_each_expiry(hangs_after_stop: bool) {
     let mut env = AgentTestEnv::new();
-    let missing_path = missing_program(&mut env);
+    let missing_path = env.allow_program("nowhere");
     let (hangs, stops) = (env.path_string("hangs"), env.path_string("stops"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let probe = ["/bin/sh", "-c", "[ ! -e $0 ] || exec /usr/bin/tail -f /dev/null; exit 1", &hangs];
     let script = if hangs_after_stop { ": > $1; echo stopped >> $0" } else { "echo stopped >> $0" };
     let stop = unless_missing(&missing_path, &["/bin/sh", "-c", script, &stops, &hangs]);
@@ -152,23 +142,18 @@ async fn assert_stopped_on_each_expiry(hangs_after_stop: bool) {
     let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
     let is_expired =
         |peer: &AgentConnection| peer.lease_reports.iter().all(|lease_report| lease_report.lease_left.0 == 0);
-    let leased = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0);
-    peer.renew(1, std::slice::from_ref(&primary));
-    peer.assign((1, 10), std::slice::from_ref(&primary)).await;
-    peer.until("the lease", async |peer| leased(peer)).await;
+    peer.grant_lease(&primary).await;
     let before = env.line_count("stops");
     peer.renewals.clear();
     peer.until("its stop", async |peer| is_expired(peer) && env.line_count("stops") > before).await;
     if !hangs_after_stop {
-        let stopped =
-            |peer: &AgentConnection| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Stopped);
-        peer.until("the component to stop", async |peer| stopped(peer)).await;
+        peer.until_health(ComponentHealth::Stopped).await;
         std::fs::write(&hangs, "").expect("written");
     }
     // Renew the lease, then let it expire again. The hung probe cannot tell whether the component was restarted in
     // between, so the agent must stop it again.
     peer.renew(1, &[primary]);
-    peer.until("the lease again", async |peer| leased(peer)).await;
+    peer.until("the lease again", async |peer| peer.has_lease()).await;
     let stopped = env.line_count("stops");
     peer.renewals.clear();
     peer.until("its stop again", async |_| env.line_count("stops") > stopped).await;
@@ -195,23 +180,20 @@ async fn assert_stop_reported_after_renewal(
     watched: impl Fn(&DummyDaemon, StopAction) -> AssignedComponent,
 ) {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let missing_path = missing_program(&mut env);
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let missing_path = env.allow_program("nowhere");
     let (stops, ends) = (env.path_string("stops"), env.path_string("ends"));
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let script =
-        format!("kill -9 {}; echo stopped >> $0; until test -e $1; do sleep 0.05; done", daemon.borrow_mut().start());
+    let (_coordinator, mut peer) = env.connect().await;
+    let script = format!("kill -9 {}; echo stopped >> $0; until test -e $1; do sleep 0.05; done", daemon.start());
     let stop = unless_missing(&missing_path, &["/bin/sh", "-c", &script, &stops, &ends]);
-    let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched(&daemon.borrow(), stop)]);
-    let leased = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0);
+    let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched(&daemon, stop)]);
     peer.renew(1, std::slice::from_ref(&primary));
     peer.assign((1, 10), std::slice::from_ref(&primary)).await;
-    peer.until("a health report", async |peer| peer.health_reports.iter().any(|seen| seen.health == health)).await;
+    peer.until_health(health).await;
     peer.renewals.clear();
     peer.until("its stop", async |_| env.line_count("stops") > 0).await;
     peer.renew(1, &[primary]);
-    peer.until("the lease again", async |peer| leased(peer)).await;
+    peer.until("the lease again", async |peer| peer.has_lease()).await;
     std::fs::write(&ends, "").expect("written");
     peer.until("the intervention", async |peer| !peer.interventions.is_empty()).await;
     assert!(peer.interventions[0].what.starts_with("stopped worker: the lease of g"), "{:?}", peer.interventions);
@@ -220,57 +202,35 @@ async fn assert_stop_reported_after_renewal(
 #[tokio::test]
 async fn stopped_component_is_polled_at_normal_interval() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let daemon = DummyDaemon::new(&mut env, "worker");
     let checks_file = env.path_string("looks");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let pid = daemon.borrow_mut().start();
+    let (_coordinator, mut peer) = env.connect().await;
+    let pid = daemon.start();
     let check_script = format!("echo looked >> $0; ! kill -0 {pid}");
     let unless = serde_json::json!({ "argv": ["/bin/sh", "-c", check_script, checks_file] });
-    let watched = AssignedComponent { stop: Some(kill_unless(pid, unless)), ..daemon.borrow().watched(PROBE_INTERVAL) };
+    let watched = AssignedComponent { stop: Some(kill_unless(pid, unless)), ..daemon.watched(PROBE_INTERVAL) };
     let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
     // Start with this host as primary, with a valid lease and a running component.
     peer.renew(1, std::slice::from_ref(&primary));
     peer.assign((1, 10), &[primary]).await;
-    peer.until("a health report", async |peer| {
-        peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy)
-    })
-    .await;
+    peer.until_health(ComponentHealth::Healthy).await;
     peer.renewals.clear();
-    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
-    peer.until("the report that it has stopped", async |peer| {
-        peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Stopped)
-    })
-    .await;
+    peer.until_stopped(&daemon).await;
+    peer.until_health(ComponentHealth::Stopped).await;
     let (started, before) = (Instant::now(), env.line_count("looks"));
-    assert_stays_true(&mut peer, async |_| {}).await;
+    peer.during(2, |_| {}).await;
     let due = started.elapsed().as_millis() as u64 / PROBE_INTERVAL.0;
     let check_script = (env.line_count("looks") - before) as u64;
     assert!(check_script > 0 && check_script <= due + 3, "{check_script} checks ran, expected about {due}");
 }
 
-/// Repeats an assertion over many probe intervals.
-async fn assert_stays_true(peer: &mut AgentConnection, assertion: impl AsyncFn(&AgentConnection)) {
-    let started = Instant::now();
-    peer.until("many intervals", async |peer| {
-        assertion(peer).await;
-        started.elapsed() > Duration::from_secs(2)
-    })
-    .await;
-}
-
-fn is_fenced(peer: &AgentConnection) -> bool {
-    peer.lease_reports.iter().any(|lease_report| lease_report.quiet)
-}
-
 #[tokio::test]
 async fn hung_probe_does_not_delay_stop_after_lease_expiry() {
     let mut env = AgentTestEnv::new();
-    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let missing_path = missing_program(&mut env);
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let pid = daemon.borrow_mut().start();
+    let daemon = DummyDaemon::new(&mut env, "worker");
+    let missing_path = env.allow_program("nowhere");
+    let (coordinator, mut peer) = env.connect().await;
+    let pid = daemon.start();
     // The probe hangs for as long as the component is running.
     let asked = env.path_string("asked");
     let hangs = format!("echo asked >> {asked}; exec /usr/bin/tail --pid={pid} -f /dev/null");
@@ -279,27 +239,17 @@ async fn hung_probe_does_not_delay_stop_after_lease_expiry() {
         probe: Ok(ComponentProbe::Command(serde_json::from_value(hangs).expect("a command"))),
         timeout: TimeSpan::from_secs(3600),
         stop: Some(kill_unless(pid, serde_json::json!({ "argv": [missing_path] }))),
-        ..daemon.borrow().watched(PROBE_INTERVAL)
+        ..daemon.watched(PROBE_INTERVAL)
     };
     let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
     peer.renew(1, std::slice::from_ref(&primary));
     peer.assign((1, 10), &[primary]).await;
-    peer.until("the lease, and a probe", async |peer| {
-        env.line_count("asked") > 0 && peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0)
-    })
-    .await;
-    assert!(daemon.borrow_mut().is_running());
+    peer.until("the lease, and a probe", async |peer| env.line_count("asked") > 0 && peer.has_lease()).await;
+    assert!(daemon.is_running());
     drop(peer);
     drop(coordinator);
-    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop", || !daemon.is_running()).await;
     assert!(env.line_count("asked") > 1, "the probe ran again after the lease expired");
-}
-
-/// Returns the path of a program that does not exist, and adds that path to the host policy.
-fn missing_program(env: &mut AgentTestEnv) -> String {
-    let missing_path = env.path_string("nowhere");
-    env.policy = env.policy.replace("programs = [", &format!("programs = ['{missing_path}', "));
-    missing_path
 }
 
 /// A component with a command as its probe.
@@ -334,8 +284,7 @@ fn kill_unless(pid: u32, unless: serde_json::Value) -> StopAction {
 async fn uninstalled_component_is_not_reported_as_running() {
     let mut env = AgentTestEnv::new();
     env.policy += "services = ['baton-nowhere']\n";
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let service = serde_json::json!({ "name": "baton-nowhere" });
     let watched = AssignedComponent {
         component: "worker".parse().expect("a name"),
@@ -350,6 +299,6 @@ async fn uninstalled_component_is_not_reported_as_running() {
     peer.until("a health report", async |peer| !peer.health_reports.is_empty()).await;
     let unknown =
         |peer: &AgentConnection| peer.health_reports.iter().all(|seen| seen.health == ComponentHealth::Unknown);
-    assert_stays_true(&mut peer, async |peer| assert!(unknown(peer), "{:?}", peer.health_reports)).await;
+    peer.during(2, |peer| assert!(unknown(peer), "{:?}", peer.health_reports)).await;
     assert!(peer.interventions.is_empty(), "{:?}", peer.interventions);
 }

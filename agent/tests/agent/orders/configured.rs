@@ -9,10 +9,7 @@ use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
 use super::LONG;
-use crate::support::{
-    AgentConnection, agent_identity, exec, order,
-    world::{AgentTestEnv, start_and_connect},
-};
+use crate::support::{AgentConnection, agent_identity, exec, order, world::AgentTestEnv};
 
 #[test]
 fn check_config_flag_reports_errors_without_starting_agent() {
@@ -64,8 +61,7 @@ async fn agent_applies_configuration_file_settings() {
         env.path("scripts"),
         env.path("agent.log"),
     );
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     assert!(env.path("state/journal.redb").exists());
 
     // The coordinator asked for one heartbeat per second. A shorter gap proves that the agent applied `heartbeat_max`
@@ -77,8 +73,8 @@ async fn agent_applies_configuration_file_settings() {
 
     let (effects, gate) = (env.path_string("effects"), env.path_string("gate"));
     let script = format!("until [ -e {gate} ]; do sleep 0.05; done; sleep 0.3; echo first >> {effects}");
-    let first = order("db1", "1", (1, 10), &script, LONG);
-    let second = order("db1", "2", (1, 10), &format!("echo second >> {effects}"), LONG);
+    let first = order("1", (1, 10), &script, LONG);
+    let second = order("2", (1, 10), &format!("echo second >> {effects}"), LONG);
     for order in [&first, &second] {
         peer.execute(order).await;
         peer.accepted(&order.task).await;
@@ -88,9 +84,8 @@ async fn agent_applies_configuration_file_settings() {
     assert_eq!(fs::read_to_string(&effects).expect("read"), "first\nsecond\n");
 
     let params = json!({ "name": "app", "manager": "sysv" });
-    let status_order = TaskOrder { action: "service.running".into(), ..exec("db1", "3", (1, 10), params, LONG) };
-    peer.execute(&status_order).await;
-    let report = peer.finished(&status_order.task).await;
+    let status_order = TaskOrder { action: "service.running".into(), ..exec("3", (1, 10), params, LONG) };
+    let report = peer.run(&status_order).await;
     assert!(report.fault.is_none(), "{report:?}");
 
     let log = || fs::read_to_string(env.path("agent.log")).unwrap_or_default();

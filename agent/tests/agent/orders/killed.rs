@@ -17,16 +17,14 @@ use crate::support::{
 #[tokio::test]
 async fn restarted_agent_does_not_repeat_interrupted_task() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (mut coordinator, mut peer) = env.connect().await;
     let (effects, marker) = (env.path_string("effects"), env.path_string("marker"));
     // The script creates its marker file and keeps running, so its effect is visible before it exits.
     let script = format!("echo done >> {effects}; touch {marker}; sleep 300");
     let params = serde_json::json!({ "argv": ["/bin/sh", "-c", script], "creates": marker });
-    let observed = exec("db1", "1", (1, 10), params, LONG);
+    let observed = exec("1", (1, 10), params, LONG);
     // The effect of this command cannot be observed.
-    let unverifiable =
-        order("db1", "2", (1, 10), &format!("echo begun >> {}; sleep 300", env.path_string("blind")), LONG);
+    let unverifiable = order("2", (1, 10), &format!("echo begun >> {}; sleep 300", env.path_string("blind")), LONG);
     peer.execute(&observed).await;
     peer.execute(&unverifiable).await;
     until("the effects", || {
@@ -54,14 +52,13 @@ async fn restarted_agent_does_not_repeat_interrupted_task() {
 #[tokio::test]
 async fn restarted_agent_kills_leftover_processes_before_rerunning_idempotent_task() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (mut coordinator, mut peer) = env.connect().await;
     let (effects, gate) = (env.path_string("effects"), env.path_string("gate"));
     // The shell has a child process that would outlive it.
     let script =
         format!("echo $$ >> {effects}; (until [ -e {gate} ]; do sleep 0.05; done; echo late >> {effects}.late) & wait");
     let params = serde_json::json!({ "argv": ["/bin/sh", "-c", script], "repeatable": true });
-    let order = exec("db1", "1", (1, 10), params, LONG);
+    let order = exec("1", (1, 10), params, LONG);
     peer.execute(&order).await;
     until("the first execution", || env.line_count("effects") == 1).await;
     env.kill();
@@ -79,12 +76,11 @@ async fn restarted_agent_kills_leftover_processes_before_rerunning_idempotent_ta
 #[tokio::test]
 async fn failed_rerun_of_interrupted_task_has_unknown_outcome() {
     let mut env = AgentTestEnv::new();
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (mut coordinator, mut peer) = env.connect().await;
     let effects = env.path_string("effects");
     let script = format!("[ -e {effects} ] && exit 1; echo done >> {effects}; sleep 300");
     let params = serde_json::json!({ "argv": ["/bin/sh", "-c", script], "repeatable": true });
-    let order = exec("db1", "1", (1, 10), params, LONG);
+    let order = exec("1", (1, 10), params, LONG);
     peer.execute(&order).await;
     until("the effect", || env.line_count("effects") == 1).await;
     env.kill();

@@ -38,6 +38,21 @@ impl AgentTestEnv {
     pub async fn coordinator(&self, name: &str) -> MockCoordinator {
         MockCoordinator::start(&self.authority, self.directory.path(), name).await
     }
+    /// Starts the agent and the coordinator `c1`, which leads in term 1.
+    pub async fn connect(&mut self) -> (MockCoordinator, AgentConnection) {
+        let mut coordinator = self.coordinator("c1").await;
+        let peer = start_and_connect(self, &mut coordinator, 1).await;
+        (coordinator, peer)
+    }
+    /// Adds a file in the test's directory to the policy's programs, and returns its path.
+    pub fn allow_program(&mut self, name: &str) -> String {
+        let path = self.directory.path().canonicalize().expect("real").join(name).display().to_string();
+        self.policy = self.policy.replace("programs = [", &format!("programs = ['{path}', "));
+        path
+    }
+    pub fn log(&self) -> String {
+        std::fs::read_to_string(self.path("log")).unwrap_or_default()
+    }
     pub fn start(&mut self, coordinators: &[&MockCoordinator]) {
         let identity = agent_identity_once(&self.authority, self.directory.path());
         let policy = self.path("policy.toml");
@@ -105,7 +120,7 @@ impl Drop for AgentTestEnv {
             let _ = child.wait();
         }
         if std::thread::panicking() {
-            eprintln!("{}", std::fs::read_to_string(self.path("log")).unwrap_or_default());
+            eprintln!("{}", self.log());
         }
     }
 }

@@ -1,8 +1,6 @@
 //! Tests the systemd start conditions that the agent adds to units. Such a unit can start only while the agent's permit
 //! file exists. This applies at boot, to manual starts and to runbook steps.
 
-use std::time::Duration;
-
 use baton_agent::fencing::start_conditions::drop_in;
 use baton_model::{
     assignment::{AssignedComponent, HostRole, StopAction},
@@ -13,15 +11,11 @@ use baton_model::{
 };
 use baton_test_kit::poll::until;
 use serde_json::json;
-use tokio::time::timeout;
 
-use super::host::{LONG, VirtualHost};
+use super::host::{VirtualHost, eventually};
 use crate::{
     daemon::assignment,
-    support::{
-        AgentConnection, exec,
-        world::{AgentTestEnv, start_and_connect},
-    },
+    support::{AgentConnection, exec, world::AgentTestEnv},
 };
 
 /// A boot target that starts a database and one other service.
@@ -54,14 +48,11 @@ async fn is_active(host: &VirtualHost, unit: &str) -> bool {
     host.try_systemctl(&["is-active", "--quiet", unit]).await
 }
 
-/// Waits until every unit of the boot target has started or been refused.
-async fn wait_for_boot(host: &VirtualHost) {
-    let up = async {
-        while !is_active(host, "trial.target").await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(LONG, up).await.expect("the boot finishes");
+/// Boots a host, and waits until every unit of the boot target has started or been refused.
+async fn boot(units: &[(&str, &str)]) -> Option<VirtualHost> {
+    let host = VirtualHost::boot(units).await?;
+    eventually("the boot finishes", async || is_active(&host, "trial.target").await).await;
+    Some(host)
 }
 
 fn agent_env_for(host: &VirtualHost, policy: &str) -> AgentTestEnv {
@@ -80,10 +71,8 @@ fn has_boot_warning(peer: &AgentConnection, text: &str) -> bool {
 
 async fn start(peer: &mut AgentConnection, step: &str, index: u64) -> TaskReport {
     let params = json!({ "name": "db", "manager": "systemd" });
-    let order =
-        TaskOrder { action: "service.start".into(), ..exec("db1", step, (1, index), params, TimeSpan::from_secs(60)) };
-    peer.execute(&order).await;
-    peer.finished(&order.task).await
+    let order = TaskOrder { action: "service.start".into(), ..exec(step, (1, index), params, TimeSpan::from_secs(60)) };
+    peer.run(&order).await
 }
 
 #[tokio::test]
@@ -96,14 +85,12 @@ async fn systemd_unit_with_start_condition_starts_only_on_primary() {
         ("other.service", LONG_RUNNING_UNIT),
         ("db.service.d/50-baton.conf", condition.as_str()),
     ];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_boot(&host).await;
+    let Some(host) = boot(&units).await else { return };
     assert!(is_active(&host, "other").await && !is_active(&host, "db").await, "no agent has allowed it");
     assert!(!host.try_systemctl(&["start", "db"]).await, "a manual start is refused too");
 
     let mut env = agent_env_for(&host, "services = ['db']\nstart_conditions = ['db']\n");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     // Send the task that starts the service immediately after the role assignment. The task must succeed even if the
     // agent has not yet written the permit file that lets systemd start the unit.
     peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched()])]).await;
@@ -130,8 +117,7 @@ async fn systemd_start_permit_files_survive_agent_restart_but_not_host_shutdown(
     let agent = format!("{LONG_RUNNING_UNIT}{last}\n");
     let off = "[Unit]\nDefaultDependencies=no\nRequires=shutdown.target\nAfter=shutdown.target\n";
     let units = [BOOT, ("other.service", LONG_RUNNING_UNIT), ("agent.service", agent.as_str()), ("off.target", off)];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_boot(&host).await;
+    let Some(host) = boot(&units).await else { return };
     let permit = host.path("/run/baton-agent/serve/g/database");
     std::fs::create_dir_all(&permit).expect("made");
     host.systemctl(&["start", "agent"]).await;
@@ -148,14 +134,12 @@ async fn agent_warns_if_primary_only_service_would_start_unchecked_at_boot() {
     let server = format!("[Unit]\nPartOf=db.service\nBefore=db.service\n{LONG_RUNNING_UNIT}");
     let units =
         [BOOT, ("db.service", wrapper), ("db-main.service", server.as_str()), ("other.service", LONG_RUNNING_UNIT)];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_boot(&host).await;
+    let Some(host) = boot(&units).await else { return };
     let drop_in_path = |unit: &str| host.path(&format!("/etc/systemd/system/{unit}.d/50-baton.conf"));
     let drop_ins_exist = || ["db.service", "db-main.service"].map(|unit| drop_in_path(unit).exists());
 
     let mut env = agent_env_for(&host, "services = ['db']\n");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched()])]).await;
     let line = "start_conditions = [\"db\"]";
     peer.until("the boot warning", async |peer| {
@@ -184,25 +168,14 @@ async fn agent_warns_if_primary_only_service_would_start_unchecked_at_boot() {
 /// at boot needs no warning.
 #[tokio::test]
 async fn replica_enabled_at_boot_raises_no_warning() {
-    let Some(host) =
-        VirtualHost::boot(&[BOOT, ("db.service", LONG_RUNNING_UNIT), ("other.service", LONG_RUNNING_UNIT)]).await
-    else {
-        return;
-    };
-    wait_for_boot(&host).await;
+    let units = [BOOT, ("db.service", LONG_RUNNING_UNIT), ("other.service", LONG_RUNNING_UNIT)];
+    let Some(host) = boot(&units).await else { return };
     let mut env = agent_env_for(&host, "services = ['db', 'other']\nprograms = ['/bin/true']\n");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     let follows = json!({ "argv": ["/bin/true"], "unless": { "argv": ["/bin/true"] } });
     let replica =
         AssignedComponent { stop: Some(StopAction { action: "exec.run".into(), params: follows }), ..watched() };
-    let service = json!({ "name": "other", "manager": "systemd" });
-    let other = AssignedComponent {
-        component: "other".parse().expect("a name"),
-        probe: Ok(ComponentProbe::Service(serde_json::from_value(service.clone()).expect("a service"))),
-        stop: Some(StopAction { action: "service.stop".into(), params: service }),
-        ..watched()
-    };
+    let other = AssignedComponent { component: "other".parse().expect("a name"), ..watched_as("other") };
     peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![replica, other])]).await;
     peer.until("the other component's boot warning", async |peer| {
         let warnings: Vec<&String> =
@@ -219,11 +192,9 @@ async fn replica_enabled_at_boot_raises_no_warning() {
 async fn mount_required_at_boot_gets_warning_instead_of_start_condition() {
     let mount = "[Mount]\nWhat=tmpfs\nWhere=/srv/db\nType=tmpfs\n";
     let units = [BOOT, ("srv-db.mount", mount), ("local-fs.target.d/db.conf", "[Unit]\nRequires=srv-db.mount\n")];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_boot(&host).await;
+    let Some(host) = boot(&units).await else { return };
     let mut env = agent_env_for(&host, "services = ['srv-db.mount']\nstart_conditions = ['srv-db.mount']\n");
-    let mut coordinator = env.coordinator("c1").await;
-    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (_coordinator, mut peer) = env.connect().await;
     peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched_as("srv-db.mount")])]).await;
     peer.until("the boot warning", async |peer| has_boot_warning(peer, "local-fs.target requires this systemd unit"))
         .await;

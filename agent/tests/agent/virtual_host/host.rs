@@ -9,15 +9,14 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use baton_agent::{
     action::{ActionContext, ActionContextOptions},
     policy::Policy,
-    secrets::{Secret, SecretProvider},
+    secrets::SecretStore,
     system::HostServiceEnvironment,
 };
 use baton_lab::virtual_host;
-use baton_model::{ids::TaskId, outcome::Fault};
+use baton_model::ids::TaskId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -106,7 +105,7 @@ pub fn context_on(host: HostServiceEnvironment, task: Option<TaskId>) -> ActionC
         directory: None,
         run_directory: None,
         policy: Arc::new(policy),
-        secrets: Arc::new(EmptySecretProvider),
+        secrets: Arc::new(SecretStore::new(Default::default())),
         host,
         timeout: LONG,
         cancel: CancellationToken::new(),
@@ -115,11 +114,12 @@ pub fn context_on(host: HostServiceEnvironment, task: Option<TaskId>) -> ActionC
     .expect("a context")
 }
 
-struct EmptySecretProvider;
-
-#[async_trait]
-impl SecretProvider for EmptySecretProvider {
-    async fn secret(&self, name: &str) -> Result<Secret, Fault> {
-        Err(Fault::new("BTN-0421", format!("there is no secret {name:?}"), "Make it."))
-    }
+/// Polls until the condition holds.
+pub async fn eventually(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let poll = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(LONG, poll).await.unwrap_or_else(|_| panic!("timed out waiting until {description}"));
 }

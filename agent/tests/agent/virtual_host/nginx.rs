@@ -6,11 +6,7 @@ use baton_agent::{action::ActionFailure, system::HostServiceEnvironment};
 use baton_model::{action::Action, outcome::DryRunObservation};
 use serde_json::{Value, json};
 
-use super::{
-    TARGET,
-    host::{VirtualHost, context_on},
-    units::wait_for_bus,
-};
+use super::{host::context_on, units::boot};
 
 /// Set when the test binary runs inside the virtual host, which has its own journal and loopback interface.
 const INSIDE: &str = "BATON_NGINX_TEST_INSIDE";
@@ -42,8 +38,7 @@ async fn nginx_reload_applies_configuration_and_appears_in_journal() {
     if std::env::var_os(INSIDE).is_some() {
         return reload_nginx().await;
     }
-    let Some(host) = VirtualHost::boot(&[TARGET]).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&[]).await else { return };
     let name = "virtual_host::nginx::nginx_reload_applies_configuration_and_appears_in_journal";
     let (succeeded, output) = host.test_inside(name, INSIDE).await;
     assert!(succeeded && output.contains("1 passed"), "{output}");
@@ -101,14 +96,12 @@ async fn reload_fails_unless_every_unit_survives_it() {
     let part = service("ExecReload=/bin/false\n[Unit]\nPartOf=db.service\nReloadPropagatedFrom=db.service");
     let (plain, fragile) = (service(""), service("ExecReload=/bin/sh -c 'kill -HUP $MAINPID'"));
     let units = [
-        TARGET,
         ("db.service", wrapper),
         ("db-main.service", part.as_str()),
         ("plain.service", plain.as_str()),
         ("fragile.service", fragile.as_str()),
     ];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&units).await else { return };
     host.systemctl(&["start", "db", "db-main", "plain", "fragile"]).await;
     let context = host.context();
     for (name, expected) in [

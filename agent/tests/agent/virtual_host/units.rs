@@ -1,7 +1,7 @@
 //! Tests `service.*` actions on a real systemd, with typical packaged units: wrappers, generated units for init
 //! scripts, and units that exit immediately.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use baton_agent::{
     action::{ActionFailure, HostAction},
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use super::{
     TARGET,
-    host::{LONG, VirtualHost, context_on},
+    host::{LONG, VirtualHost, context_on, eventually},
 };
 
 fn service(verb: &str, name: &str) -> Box<dyn HostAction> {
@@ -38,14 +38,14 @@ async fn act(host: &VirtualHost, verb: &str, name: &str) -> Result<String, Strin
     }
 }
 
-/// Waits for the system bus, which may respond shortly after its socket appears.
-pub async fn wait_for_bus(host: &VirtualHost) {
-    let answers = async {
-        while service("stopped", "trial.target").observe(&host.context()).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(LONG, answers).await.expect("systemd never answers");
+/// Boots a host with these units. Waits for the system bus, which may respond shortly after its socket appears.
+pub async fn boot(units: &[(&str, &str)]) -> Option<VirtualHost> {
+    let mut units = units.to_vec();
+    units.push(TARGET);
+    let host = VirtualHost::boot(&units).await?;
+    let check = service("stopped", "trial.target");
+    eventually("systemd answers", async || check.observe(&host.context()).await.is_ok()).await;
+    Some(host)
 }
 
 /// The test's units imitate Debian's `postgresql.service` wrapper and its `postgresql@15-main.service` instance.
@@ -54,21 +54,13 @@ async fn systemd_wrapper_unit_reports_status_of_its_server_unit() {
     let wrapper = "[Unit]\nWants=db-main.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
     let server = "[Unit]\nPartOf=db.service\nBefore=db.service\n[Service]\nExecStart=/bin/sleep infinity\n\
         ExecStop=/bin/sh -c ': > /run/stopping; until test -e /run/allowed; do sleep 0.05; done'\n";
-    let Some(host) = VirtualHost::boot(&[TARGET, ("db.service", wrapper), ("db-main.service", server)]).await else {
-        return;
-    };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&[("db.service", wrapper), ("db-main.service", server)]).await else { return };
 
     act(&host, "start", "db").await.expect("started");
     act(&host, "running", "db").await.expect("its server runs");
     fs::write(host.path("/run/allowed"), "").expect("written");
     host.systemctl(&["kill", "-s", "KILL", "db-main"]).await;
-    let dead = async {
-        while act(&host, "running", "db").await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(LONG, dead).await.expect("a dead server is seen");
+    eventually("a dead server is seen", async || act(&host, "running", "db").await.is_err()).await;
     fs::remove_file(host.path("/run/allowed")).expect("removed");
     assert!(matches!(
         service("start", "db").observe(&host.context()).await.expect("seen"),
@@ -80,9 +72,7 @@ async fn systemd_wrapper_unit_reports_status_of_its_server_unit() {
     let _ = fs::remove_file(host.path("/run/stopping"));
     let stop = act(&host, "stop", "db");
     let watch = async {
-        while !host.path("/run/stopping").exists() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        eventually("the server stops", async || host.path("/run/stopping").exists()).await;
         let failure = act(&host, "stopped", "db").await.expect_err("it is on its way down");
         assert!(failure.contains("db-main.service is deactivating"), "{failure}");
         fs::write(host.path("/run/allowed"), "").expect("written");
@@ -104,10 +94,7 @@ async fn systemd_wrapper_unit_reports_status_of_its_server_unit() {
 async fn masked_wrapper_unit_is_reported_running_while_its_server_runs() {
     let wrapper = "[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=yes\n";
     let server = "[Unit]\nPartOf=db.service\n[Service]\nExecStart=/bin/sleep infinity\n";
-    let Some(host) = VirtualHost::boot(&[TARGET, ("db.service", wrapper), ("db-main.service", server)]).await else {
-        return;
-    };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&[("db.service", wrapper), ("db-main.service", server)]).await else { return };
     host.systemctl(&["start", "db", "db-main"]).await;
     // systemd treats an empty unit file as a masked unit.
     fs::write(host.path("/etc/systemd/system/db.service"), "").expect("written");
@@ -127,9 +114,8 @@ async fn stopping_wrapper_unit_does_not_stop_server_of_another_group() {
     let wrapper =
         "[Unit]\nWants=db@a.service db@b.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
     let server = "[Unit]\nPartOf=db.service\n[Service]\nExecStart=/bin/sleep infinity\n";
-    let units = [TARGET, ("db.service", wrapper), ("db@.service", server)];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_bus(&host).await;
+    let units = [("db.service", wrapper), ("db@.service", server)];
+    let Some(host) = boot(&units).await else { return };
     act(&host, "start", "db").await.expect("both are started");
     let context = host.context_with_other_units(&["db@b"]);
     let (stop, systemd) =
@@ -143,12 +129,7 @@ async fn stopping_wrapper_unit_does_not_stop_server_of_another_group() {
     act(&host, "running", "db@b").await.expect("it is another group's");
     host.systemctl(&["start", "db@a"]).await;
     systemd.kill("db", &context).await.expect("killed");
-    let dead = async {
-        while act(&host, "stopped", "db@a").await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(LONG, dead).await.expect("the killed server stops");
+    eventually("the killed server stops", async || act(&host, "stopped", "db@a").await.is_ok()).await;
     act(&host, "running", "db@b").await.expect("it is another group's");
 }
 
@@ -156,20 +137,14 @@ async fn stopping_wrapper_unit_does_not_stop_server_of_another_group() {
 #[tokio::test]
 async fn killing_systemd_target_kills_its_member_units() {
     let server = "[Unit]\nPartOf=db.target\n[Service]\nExecStart=/bin/sleep infinity\nRestart=always\nRestartSec=1h\n";
-    let units = [TARGET, ("db.target", "[Unit]\nWants=db-main.service\n"), ("db-main.service", server)];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_bus(&host).await;
+    let units = [("db.target", "[Unit]\nWants=db-main.service\n"), ("db-main.service", server)];
+    let Some(host) = boot(&units).await else { return };
     act(&host, "start", "db.target").await.expect("started");
     act(&host, "running", "db.target").await.expect("its server runs");
     let context = host.context();
     let systemd = services::manager(&ServiceManagerSpec::Systemd, &context).await.expect("it answers");
     systemd.kill("db.target", &context).await.expect("killed");
-    let dead = async {
-        while act(&host, "stopped", "db.target").await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(LONG, dead).await.expect("the killed server stops");
+    eventually("the killed server stops", async || act(&host, "stopped", "db.target").await.is_ok()).await;
 }
 
 #[tokio::test]
@@ -179,15 +154,13 @@ async fn agent_detects_units_started_through_bindsto_or_upholds() {
     let wrapper = "[Unit]\nUpholds=db-main.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
     let server = format!("[Unit]\nPartOf=db.service\nConditionPathExists=/nowhere\n{LASTS}");
     let units = [
-        TARGET,
         ("keeper.service", keeper.as_str()),
         ("bound.service", LASTS),
         ("upheld.service", LASTS),
         ("db.service", wrapper),
         ("db-main.service", server.as_str()),
     ];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&units).await else { return };
     host.systemctl(&["start", "keeper"]).await;
     let systemd = SystemdManager::connect(Some(&host.address())).await.expect("it answers");
     for unit in ["bound", "upheld"] {
@@ -205,10 +178,7 @@ async fn agent_detects_units_started_through_bindsto_or_upholds() {
 async fn systemd_oneshot_unit_counts_as_running_while_its_child_lives() {
     let server = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'sleep infinity &'\n";
     let helper = "[Unit]\nPartOf=db.service\n[Service]\nType=oneshot\nExecStart=/bin/false\n";
-    let Some(host) = VirtualHost::boot(&[TARGET, ("db.service", server), ("helper.service", helper)]).await else {
-        return;
-    };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&[("db.service", server), ("helper.service", helper)]).await else { return };
     // Make the helper unit fail, because systemd keeps a failed unit loaded. It would unload a unit that had merely
     // stopped.
     assert!(!host.try_systemctl(&["start", "helper"]).await);
@@ -216,12 +186,7 @@ async fn systemd_oneshot_unit_counts_as_running_while_its_child_lives() {
     act(&host, "running", "db").await.expect("its server runs");
     act(&host, "stopped", "db").await.expect_err("its server runs");
     host.systemctl(&["kill", "-s", "KILL", "db"]).await;
-    let dead = async {
-        while act(&host, "running", "db").await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(LONG, dead).await.expect("a dead server is seen");
+    eventually("a dead server is seen", async || act(&host, "running", "db").await.is_err()).await;
     let failure = act(&host, "running", "db").await.expect_err("it has no process any more");
     assert!(failure.contains("has no running process"), "{failure}");
     act(&host, "stop", "db").await.expect("stopped");
@@ -244,17 +209,11 @@ async fn dead_init_script_daemon_is_detected_and_restarted() {
          ExecStart=/bin/sh -c 'sleep infinity & echo >> /run/starts'\nExecStop=/bin/true\n",
         script.display()
     );
-    let Some(host) = VirtualHost::boot(&[TARGET, ("pomd.service", &unit)]).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&[("pomd.service", unit.as_str())]).await else { return };
     act(&host, "start", "pomd").await.expect("started");
     act(&host, "running", "pomd").await.expect("systemd sees its process");
     host.systemctl(&["kill", "-s", "KILL", "pomd"]).await;
-    let dead = async {
-        while act(&host, "running", "pomd").await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(LONG, dead).await.expect("a dead daemon is seen");
+    eventually("a dead daemon is seen", async || act(&host, "running", "pomd").await.is_err()).await;
     act(&host, "start", "pomd").await.expect("started again");
     assert_eq!(fs::read_to_string(host.path("/run/starts")).expect("read").lines().count(), 2);
 
@@ -284,10 +243,9 @@ async fn active_unit_is_started_anyway_if_init_script_cannot_report_status() {
     };
     let lost = "test $1 = start && echo >> ${0%/*}/asked && exit; echo \"Usage: $0 start\"; exit 1";
     let (content, lost) = (unit("content", "exit 0"), unit("lost", lost));
-    let Some(host) = VirtualHost::boot(&[TARGET, ("content.service", &content), ("lost.service", &lost)]).await else {
+    let Some(host) = boot(&[("content.service", content.as_str()), ("lost.service", lost.as_str())]).await else {
         return;
     };
-    wait_for_bus(&host).await;
     for name in ["content", "lost"] {
         act(&host, "stopped", name).await.expect("it was never started");
         for _ in 0..2 {
@@ -312,8 +270,7 @@ async fn masked_service_has_unknown_state_if_init_script_prints_nothing() {
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("set");
     }
     // systemd treats an empty unit file as a masked unit.
-    let Some(host) = VirtualHost::boot(&[TARGET, ("masked.service", "")]).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&[("masked.service", "")]).await else { return };
     let sysv = SysvServiceManager::new(scripts.path());
     let state = sysv.state("masked", &host.context()).await.expect("asked");
     assert!(matches!(&state, ManagedServiceState::Unknown(reason) if reason.contains("masked")), "{state:?}");
@@ -324,7 +281,6 @@ async fn masked_service_has_unknown_state_if_init_script_prints_nothing() {
 #[tokio::test]
 async fn failed_service_start_reports_reason_without_waiting() {
     let units = [
-        TARGET,
         // Use `Type=exec`, so that systemd's start job waits until the program has been executed, even on a busy
         // machine.
         ("dies.service", "[Service]\nType=exec\nExecStart=/bin/false\n"),
@@ -340,8 +296,7 @@ async fn failed_service_start_reports_reason_without_waiting() {
         // systemd treats an empty unit file as a masked unit.
         ("masked.service", ""),
     ];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&units).await else { return };
     for (name, expected) in [
         ("dies", "exit-code"),
         ("unmet", "a start condition of the unit was not met"),
@@ -375,7 +330,6 @@ async fn failed_service_start_reports_reason_without_waiting() {
 #[tokio::test]
 async fn service_stop_summary_mentions_sigkill_and_socket_activation() {
     let units = [
-        TARGET,
         (
             "stubborn.service",
             "[Service]\nExecStart=/bin/sh -c 'trap : TERM; while :; do sleep 0.1; done'\nTimeoutStopSec=1\n",
@@ -383,8 +337,7 @@ async fn service_stop_summary_mentions_sigkill_and_socket_activation() {
         ("cache.socket", "[Socket]\nListenStream=/run/cache.sock\n"),
         ("cache.service", "[Service]\nExecStart=/bin/sleep infinity\n"),
     ];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&units).await else { return };
     act(&host, "start", "stubborn").await.expect("started");
     let stopped = act(&host, "stop", "stubborn").await.expect("stopped");
     assert!(stopped.contains("systemd killed the remaining processes"), "{stopped}");
@@ -400,8 +353,7 @@ async fn service_stop_summary_mentions_sigkill_and_socket_activation() {
 /// For a unit alias that it has not resolved, systemd reports "inactive (dead)" even while the real unit is running.
 #[tokio::test]
 async fn unresolved_systemd_unit_alias_is_not_reported_as_stopped() {
-    let Some(host) = VirtualHost::boot(&[TARGET]).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&[]).await else { return };
     fs::create_dir_all(host.path("/opt/x")).expect("made");
     fs::write(host.path("/opt/x/linked.service"), "[Service]\nExecStart=/bin/sleep infinity\n").expect("written");
     for name in ["linked", "other"] {
@@ -432,13 +384,11 @@ async fn process_stop_fails_if_systemd_would_restart_process() {
     let on_failure = unit("on-failure", "exec sleep 47002");
     let stubborn = unit("on-failure", "trap \"\" TERM; exec sleep 47003");
     let units = [
-        TARGET,
         ("always.service", always.as_str()),
         ("on-failure.service", on_failure.as_str()),
         ("stubborn.service", stubborn.as_str()),
     ];
-    let Some(host) = VirtualHost::boot(&units).await else { return };
-    wait_for_bus(&host).await;
+    let Some(host) = boot(&units).await else { return };
     host.systemctl(&["start", "always", "on-failure", "stubborn"]).await;
     let name = "virtual_host::units::process_stop_fails_if_systemd_would_restart_process";
     let (succeeded, output) = host.test_inside(name, INSIDE).await;
@@ -460,12 +410,8 @@ async fn stop_unit_processes() {
             baton_agent::bind(&Action::parse("process.stop", &which).expect("an action")).expect("valid parameters");
         let context = context_on(HostServiceEnvironment::default(), task);
         // Wait for the `sleep` process to appear, because the unit's shell may not have called exec yet.
-        let runs = async {
-            while !matches!(stop.observe(&context).await, Ok(DryRunObservation::Differs { .. })) {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        };
-        timeout(LONG, runs).await.expect("it runs");
+        eventually("it runs", async || matches!(stop.observe(&context).await, Ok(DryRunObservation::Differs { .. })))
+            .await;
         match stop.act(&context).await {
             Ok(_) => String::new(),
             Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault)) => fault.to_string(),
