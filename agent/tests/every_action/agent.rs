@@ -23,10 +23,7 @@ use baton_model::{
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    agent_process::{self, StaticSecretProvider},
-    case::ActionTestCase,
-};
+use super::agent_process::{self, StaticSecretProvider};
 
 /// A timeout longer than any action takes.
 const LONG_TIMEOUT: TimeSpan = TimeSpan::from_secs(120);
@@ -109,10 +106,10 @@ impl CrashableAgent {
             .expect("the agent process is not killed")
     }
 
-    /// Runs the test case's action, and kills the agent at the failpoint `point`. A new agent process then completes
+    /// Runs the action as step 1, and kills the agent at the failpoint `point`. A new agent process then completes
     /// the task, with the next leader term.
-    pub async fn perform_with_crash(&self, step: &str, case: &ActionTestCase<'_>, point: Failpoint) -> TaskReport {
-        let mut order = self.order(step, 1, case.action, &case.params, LONG_TIMEOUT);
+    pub async fn perform_with_crash(&self, action: &str, params: &Value, point: Failpoint) -> TaskReport {
+        let mut order = self.order("1", 1, action, params, LONG_TIMEOUT);
         self.execute_in_process(&order, Some(point)).await;
         self.term.set(self.term.get() + 1);
         order.fence.term = self.term.get();

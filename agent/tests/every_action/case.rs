@@ -1,4 +1,4 @@
-//! A test case: one action with its parameters, the system that it acts on, and how to undo it.
+//! The system that an action acts on, and how to undo the action.
 //!
 //! A test case has no assertions of its own. It describes its system as a text snapshot of files, servers and
 //! processes, and [`super::cycle`] compares the snapshots.
@@ -6,7 +6,6 @@
 use std::path::Path;
 
 use async_trait::async_trait;
-use baton_model::time::TimeSpan;
 use serde_json::Value;
 
 /// The external system that a test case acts on.
@@ -36,44 +35,4 @@ pub enum ActionUndoMethod {
     RestoreFixture,
     /// The action needs no undo. Its effect ends with the current run, so the test just starts a new run.
     NextRun,
-}
-
-pub enum ActionEffectKind {
-    /// The action changes something that can be observed before and after.
-    Changes(ActionUndoMethod),
-    /// The action is a read-only check. The test also makes the check fail on purpose, and uses `fails_within` as the
-    /// timeout of that attempt.
-    Checks { fails_within: TimeSpan },
-    /// The effect cannot be observed. After a crash mid-action the outcome is *unknown*, and the agent does not retry
-    /// automatically.
-    Unobservable,
-}
-
-pub struct ActionTestCase<'a> {
-    pub action: &'static str,
-    pub params: Value,
-    pub kind: ActionEffectKind,
-    pub system: &'a dyn SystemUnderTest,
-    /// Steps that must come first in the same run.
-    pub setup_steps: Vec<(&'static str, Value)>,
-}
-
-impl<'a> ActionTestCase<'a> {
-    pub fn changes(
-        action: &'static str,
-        params: Value,
-        undo: ActionUndoMethod,
-        system: &'a dyn SystemUnderTest,
-    ) -> Self {
-        Self { action, params, kind: ActionEffectKind::Changes(undo), system, setup_steps: Vec::new() }
-    }
-
-    pub fn checks(
-        action: &'static str,
-        params: Value,
-        fails_within: TimeSpan,
-        system: &'a dyn SystemUnderTest,
-    ) -> Self {
-        Self { action, params, kind: ActionEffectKind::Checks { fails_within }, system, setup_steps: Vec::new() }
-    }
 }

@@ -1,29 +1,53 @@
 //! The test cycle that every action goes through: apply, repeat, undo, and crash at each failpoint.
 
-use std::time::Instant;
-
 use baton_agent::executor::failpoints::Failpoint;
 use baton_model::{
     outcome::{DryRunObservation, TaskOutcome},
     time::TimeSpan,
 };
+use serde_json::Value;
 
 use super::{
     agent::CrashableAgent,
     agent_process::FAILPOINTS,
-    case::{ActionEffectKind, ActionTestCase, ActionUndoMethod},
+    case::{ActionUndoMethod, SystemUnderTest},
     snapshot::assert_same,
 };
 
-/// Runs the full test cycle for one action.
-pub async fn run_cycle(agent: &CrashableAgent, case: &ActionTestCase<'_>) {
-    let (name, started) = (case.action, Instant::now());
-    match &case.kind {
-        ActionEffectKind::Changes(undo) => test_mutating_action(agent, case, undo).await,
-        ActionEffectKind::Checks { fails_within } => test_check_action(agent, case, *fails_within).await,
-        ActionEffectKind::Unobservable => test_unobservable_action(agent, case).await,
+impl CrashableAgent {
+    /// Tests an action that changes something that can be observed before and after.
+    pub async fn test_change(&self, action: &str, params: Value, undo: ActionUndoMethod, system: &dyn SystemUnderTest) {
+        self.test_change_after(&[], action, params, undo, system).await;
     }
-    eprintln!("{name}: cycle completed in {:.1?}", started.elapsed());
+
+    /// Like [`Self::test_change`], with steps that must come first in the same run.
+    pub async fn test_change_after(
+        &self,
+        setup_steps: &[(&str, Value)],
+        action: &str,
+        params: Value,
+        undo: ActionUndoMethod,
+        system: &dyn SystemUnderTest,
+    ) {
+        test_mutating_action(self, &ActionTestCase { action, params, system, setup_steps }, &undo).await;
+    }
+
+    /// Tests a read-only check. It also makes the check fail on purpose, with `fails_within` as the timeout.
+    pub async fn test_check(&self, action: &str, params: Value, fails_within: TimeSpan, system: &dyn SystemUnderTest) {
+        test_check_action(self, &ActionTestCase { action, params, system, setup_steps: &[] }, fails_within).await;
+    }
+
+    /// Tests an action whose effect cannot be observed.
+    pub async fn test_unobservable(&self, action: &str, params: Value, system: &dyn SystemUnderTest) {
+        test_unobservable_action(self, &ActionTestCase { action, params, system, setup_steps: &[] }).await;
+    }
+}
+
+struct ActionTestCase<'a> {
+    action: &'a str,
+    params: Value,
+    system: &'a dyn SystemUnderTest,
+    setup_steps: &'a [(&'a str, Value)],
 }
 
 /// Starts a new run and performs the test case's setup steps. Returns a snapshot of the system afterwards.
@@ -64,21 +88,18 @@ async fn undo_and_verify(
 
 async fn test_mutating_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, undo: &ActionUndoMethod) {
     let name = case.action;
+    let snapshot = async || case.system.snapshot(&agent.run_directory()).await;
     let initial = start_run(agent, case).await;
     let effects = || case.system.effects();
     let effects_before = effects();
 
     let observed = agent.observe(name, &case.params).await;
     assert!(matches!(observed, Ok(DryRunObservation::Differs { .. })), "{name}: before: {observed:?}");
-    assert_same(
-        &case.system.snapshot(&agent.run_directory()).await,
-        &initial,
-        &format!("{name}: observing changed something"),
-    );
+    assert_same(&snapshot().await, &initial, &format!("{name}: observing changed something"));
 
     let report = agent.perform("1", name, &case.params).await;
     assert_eq!(report.outcome, TaskOutcome::Changed, "{name}: {report:?}");
-    let end = case.system.snapshot(&agent.run_directory()).await;
+    let end = snapshot().await;
     assert_ne!(end, initial, "{name}: nothing has changed outside");
     let observed = agent.observe(name, &case.params).await;
     assert!(matches!(observed, Ok(DryRunObservation::InPlace { .. })), "{name}: after: {observed:?}");
@@ -87,11 +108,7 @@ async fn test_mutating_action(agent: &CrashableAgent, case: &ActionTestCase<'_>,
 
     let again = agent.attempt("1", 2, name, &case.params).await;
     assert_eq!(again.outcome, TaskOutcome::Unchanged, "{name}: again: {again:?}");
-    assert_same(
-        &case.system.snapshot(&agent.run_directory()).await,
-        &end,
-        &format!("{name}: done again, it changed something"),
-    );
+    assert_same(&snapshot().await, &end, &format!("{name}: done again, it changed something"));
     assert_eq!(effects(), effects_after, "{name}: done again, it had its effect again");
 
     undo_and_verify(agent, case, undo, &initial, "once").await;
@@ -100,11 +117,7 @@ async fn test_mutating_action(agent: &CrashableAgent, case: &ActionTestCase<'_>,
     let before = effects();
     let report = agent.perform("1", name, &case.params).await;
     assert_eq!(report.outcome, TaskOutcome::Changed, "{name}: after it was undone: {report:?}");
-    assert_same(
-        &case.system.snapshot(&agent.run_directory()).await,
-        &end,
-        &format!("{name}: after it was undone, done again"),
-    );
+    assert_same(&snapshot().await, &end, &format!("{name}: after it was undone, done again"));
     assert_one_more(before, effects(), name, "after it was undone");
     undo_and_verify(agent, case, undo, &initial, "twice").await;
 
@@ -113,26 +126,23 @@ async fn test_mutating_action(agent: &CrashableAgent, case: &ActionTestCase<'_>,
         let start = start_run(agent, case).await;
         assert_same(&start, &initial, &format!("{name}, {phase}: the run begins"));
         let before = effects();
-        let report = agent.perform_with_crash("1", case, point).await;
+        let report = agent.perform_with_crash(name, &case.params, point).await;
         assert_eq!(report.outcome, TaskOutcome::Changed, "{name}, {phase}: {report:?}");
-        assert_same(&case.system.snapshot(&agent.run_directory()).await, &end, &format!("{name}, {phase}"));
+        assert_same(&snapshot().await, &end, &format!("{name}, {phase}"));
         assert_one_more(before, effects(), name, &phase);
         let again = agent.attempt("1", 2, name, &case.params).await;
         assert_eq!(again.outcome, TaskOutcome::Unchanged, "{name}, {phase}: again: {again:?}");
-        assert_same(&case.system.snapshot(&agent.run_directory()).await, &end, &format!("{name}, {phase}: done again"));
+        assert_same(&snapshot().await, &end, &format!("{name}, {phase}: done again"));
         undo_and_verify(agent, case, undo, &initial, &phase).await;
     }
 }
 
 async fn test_check_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, fails_within: TimeSpan) {
     let name = case.action;
+    let snapshot = async || case.system.snapshot(&agent.run_directory()).await;
     let initial = start_run(agent, case).await;
     let same = async |phase: &str| {
-        assert_same(
-            &case.system.snapshot(&agent.run_directory()).await,
-            &initial,
-            &format!("{name}: {phase}: a check changed something"),
-        );
+        assert_same(&snapshot().await, &initial, &format!("{name}: {phase}: a check changed something"));
     };
     for step in ["1", "2"] {
         let report = agent.perform(step, name, &case.params).await;
@@ -143,12 +153,12 @@ async fn test_check_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, fa
     // around the time it records the outcome.
     for point in [Failpoint::Received, Failpoint::BeforeFinished, Failpoint::Finished] {
         agent.next_run();
-        let report = agent.perform_with_crash("1", case, point).await;
+        let report = agent.perform_with_crash(name, &case.params, point).await;
         assert_eq!(report.outcome, TaskOutcome::Unchanged, "{name}, killed at {point:?}: {report:?}");
         same(&format!("{point:?}")).await;
     }
     case.system.inject_failure().await;
-    let broken = case.system.snapshot(&agent.run_directory()).await;
+    let broken = snapshot().await;
     agent.next_run();
     let order = agent.order("1", 1, name, &case.params, fails_within);
     let report = agent.execute_in_process(&order, None).await.expect("the agent process is not killed");
@@ -157,11 +167,7 @@ async fn test_check_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, fa
     // For older coordinators, `pgbouncer.check` appends its remedy to the message.
     let has_remedy = if name == "pgbouncer.check" { fault.message.contains(". ") } else { !fault.remedy.is_empty() };
     assert!(has_remedy, "{name}: the error has no remedy: {report:?}");
-    assert_same(
-        &case.system.snapshot(&agent.run_directory()).await,
-        &broken,
-        &format!("{name}: a check that fails changed something"),
-    );
+    assert_same(&snapshot().await, &broken, &format!("{name}: a check that fails changed something"));
     case.system.undo().await;
 }
 
@@ -188,7 +194,7 @@ async fn test_unobservable_action(agent: &CrashableAgent, case: &ActionTestCase<
     ] {
         agent.next_run();
         let before = effects();
-        let report = agent.perform_with_crash("1", case, point).await;
+        let report = agent.perform_with_crash(name, &case.params, point).await;
         assert_eq!((report.outcome, effects() - before), (outcome, times), "{name}, killed at {point:?}: {report:?}");
     }
     case.system.undo().await;

@@ -16,8 +16,7 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
 };
 
 rows! {
@@ -73,7 +72,7 @@ impl SystemUnderTest for BindTestServer {
 async fn dns_record_is_replaced_once_and_restored(action: &'static str) {
     let bind = start_bind(&[OLD_RECORD]);
     let undo = ActionUndoMethod::Action(action, params(&bind, json!({ "values": ["192.0.2.1"] })));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params(&bind, json!({})), undo, &bind)).await;
+    CrashableAgent::new().test_change(action, params(&bind, json!({})), undo, &bind).await;
 }
 
 #[tokio::test]
@@ -84,8 +83,7 @@ async fn registered_result_restores_the_records_even_after_a_crash() {
     assert_eq!(agent.observe("dns.record", &update).await, Ok(DryRunObservation::Differs { change }));
 
     agent.next_run();
-    let case = ActionTestCase::changes("dns.record", update, ActionUndoMethod::NextRun, &bind);
-    let result = agent.perform_with_crash("1", &case, Failpoint::Acted).await.data;
+    let result = agent.perform_with_crash("dns.record", &update, Failpoint::Acted).await.data;
     assert_eq!(dig(&bind, "A"), ["5 A 192.0.2.2"]);
     assert_eq!(result, json!({ "previous": ["192.0.2.1"], "previous_ttl": "5m" }));
 

@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
 };
 
 rows! {
@@ -67,8 +66,8 @@ async fn power_off_is_idempotent(off: &'static str, status: &'static str) {
     let (agent, fixture) = (CrashableAgent::new(), PowerFixture::new("on"));
     let closed_port = 1;
     let params = fixture.params(closed_port);
-    run_cycle(&agent, &ActionTestCase::changes(off, params.clone(), ActionUndoMethod::RestoreFixture, &fixture)).await;
-    run_cycle(&agent, &ActionTestCase::checks(status, params, TimeSpan::from_secs(5), &fixture)).await;
+    agent.test_change(off, params.clone(), ActionUndoMethod::RestoreFixture, &fixture).await;
+    agent.test_check(status, params, TimeSpan::from_secs(5), &fixture).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,8 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
     snapshot::files_below,
 };
 
@@ -74,7 +73,7 @@ impl SystemUnderTest for FileFixture {
 async fn test_file_edit(action: &'static str, params: impl Fn(&FileFixture) -> Value, path: &str) {
     let fixture = FileFixture::new(false);
     let undo = ActionUndoMethod::Action("file.restore", json!({ "path": fixture.path(path) }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params(&fixture), undo, &fixture)).await;
+    CrashableAgent::new().test_change(action, params(&fixture), undo, &fixture).await;
 }
 
 async fn file_properties_edit_is_idempotent(action: &'static str) {
@@ -115,20 +114,18 @@ async fn file_copy_is_idempotent(action: &'static str) {
 async fn file_digest_check_is_read_only(action: &'static str) {
     let fixture = FileFixture::new(false);
     let params = json!({ "paths": [fixture.path("*")], "expect": "size(files) == 2" });
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, TimeSpan::from_secs(20), &fixture)).await;
+    CrashableAgent::new().test_check(action, params, TimeSpan::from_secs(20), &fixture).await;
 }
 
 async fn file_backup_is_idempotent(action: &'static str) {
     let fixture = FileFixture::new(true);
-    let case =
-        ActionTestCase::changes(action, json!({ "path": fixture.path("b") }), ActionUndoMethod::NextRun, &fixture);
-    run_cycle(&CrashableAgent::new(), &case).await;
+    let params = json!({ "path": fixture.path("b") });
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::NextRun, &fixture).await;
 }
 
 async fn file_restore_is_idempotent(action: &'static str) {
     let fixture = FileFixture::new(false);
-    let mut case =
-        ActionTestCase::changes(action, json!({ "path": fixture.path("a") }), ActionUndoMethod::NextRun, &fixture);
-    case.setup_steps = vec![("file.line", json!({ "path": fixture.path("a"), "line": "to be undone" }))];
-    run_cycle(&CrashableAgent::new(), &case).await;
+    let setup = [("file.line", json!({ "path": fixture.path("a"), "line": "to be undone" }))];
+    let params = json!({ "path": fixture.path("a") });
+    CrashableAgent::new().test_change_after(&setup, action, params, ActionUndoMethod::NextRun, &fixture).await;
 }

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
     lab::{INSTANCE_NAMES, SqlServerFixture, SqlServerFixtureConfig},
+    snapshot::copy_directory,
 };
 
 rows! {
@@ -61,17 +61,14 @@ impl AvailabilityGroupFixture {
         for name in INSTANCE_NAMES {
             group.sql_server.kill(name);
         }
-        copy(&group.sql_server.fixture.path("world"), group.initial_state.path());
+        copy_directory(&group.sql_server.fixture.path("world"), group.initial_state.path());
         group.restart_instances().await;
         group
     }
 
     async fn healthy(counted: &'static str) -> Self {
-        Self::new(
-            SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await,
-            counted,
-        )
-        .await
+        let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+        Self::new(lab, counted).await
     }
 
     async fn restart_instances(&self) {
@@ -93,18 +90,6 @@ impl AvailabilityGroupFixture {
 
     fn params(&self, name: &str, more: Value) -> Value {
         self.sql_server.params_for(name, more)
-    }
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("made");
-    for entry in fs::read_dir(from).expect("a directory").flatten() {
-        let target = to.join(entry.file_name());
-        match entry.file_type().expect("a kind") {
-            kind if kind.is_dir() => copy(&entry.path(), &target),
-            kind if kind.is_file() => drop(fs::copy(entry.path(), target).expect("copied")),
-            _ => {}
-        }
     }
 }
 
@@ -143,7 +128,7 @@ impl SystemUnderTest for AvailabilityGroupFixture {
         }
         let world = self.sql_server.fixture.path("world");
         fs::remove_dir_all(&world).expect("removed");
-        copy(self.initial_state.path(), &world);
+        copy_directory(self.initial_state.path(), &world);
         self.restart_instances().await;
     }
 
@@ -155,8 +140,7 @@ impl SystemUnderTest for AvailabilityGroupFixture {
 async fn availability_group_failover_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("] FAILOVER").await;
     let undo = ActionUndoMethod::Action("mssql.ag.failover", group.params("S1", json!({})));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, group.params("S2", json!({})), undo, &group))
-        .await;
+    CrashableAgent::new().test_change(action, group.params("S2", json!({})), undo, &group).await;
 }
 
 async fn forced_availability_group_failover_is_idempotent(action: &'static str) {
@@ -164,18 +148,14 @@ async fn forced_availability_group_failover_is_idempotent(action: &'static str) 
     group.down_instance = Some("S1");
     group.sql_server.kill("S1");
     let params = group.params("S3", json!({ "accept_data_loss": true }));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &group).await;
 }
 
 async fn suspending_data_movement_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("SET HADR SUSPEND").await;
     let of = || group.params("S2", json!({ "databases": ["db1"] }));
     let undo = ActionUndoMethod::Action("mssql.ag.resume", of());
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
+    CrashableAgent::new().test_change(action, of(), undo, &group).await;
 }
 
 async fn resuming_data_movement_is_idempotent(action: &'static str) {
@@ -183,21 +163,21 @@ async fn resuming_data_movement_is_idempotent(action: &'static str) {
     let of = || group.params("S2", json!({ "databases": ["db1"] }));
     CrashableAgent::new().prepare("mssql.ag.suspend", &of()).await;
     let undo = ActionUndoMethod::Action("mssql.ag.suspend", of());
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
+    CrashableAgent::new().test_change(action, of(), undo, &group).await;
 }
 
 async fn setting_replica_availability_mode_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("MODIFY REPLICA").await;
     let of = |availability: &str| group.params("S3", json!({ "availability": availability }));
     let undo = ActionUndoMethod::Action("mssql.ag.set_mode", of("asynchronous"));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of("synchronous"), undo, &group)).await;
+    CrashableAgent::new().test_change(action, of("synchronous"), undo, &group).await;
 }
 
 async fn removing_database_from_availability_group_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("SET HADR OFF").await;
     let of = || group.params("S3", json!({ "database": "db2" }));
     let undo = ActionUndoMethod::Action("mssql.ag.join", of());
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
+    CrashableAgent::new().test_change(action, of(), undo, &group).await;
 }
 
 async fn joining_database_to_availability_group_is_idempotent(action: &'static str) {
@@ -205,7 +185,7 @@ async fn joining_database_to_availability_group_is_idempotent(action: &'static s
     let of = || group.params("S3", json!({ "database": "db2" }));
     CrashableAgent::new().prepare("mssql.ag.leave", &of()).await;
     let undo = ActionUndoMethod::Action("mssql.ag.leave", of());
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
+    CrashableAgent::new().test_change(action, of(), undo, &group).await;
 }
 
 async fn applying_later_log_backups_is_idempotent(action: &'static str) {
@@ -215,14 +195,13 @@ async fn applying_later_log_backups_is_idempotent(action: &'static str) {
     // These files go when the fixture is restored.
     let [full, log] = ["full.bak", "log.trn"].map(|name| group.sql_server.fixture.path("world").join(name));
 
-    let mut case = ActionTestCase::changes(action, params.clone(), ActionUndoMethod::RestoreFixture, &group);
-    case.setup_steps = vec![
-        ("mssql.ag.leave", params),
+    let setup = [
+        ("mssql.ag.leave", params.clone()),
         ("mssql.backup", json!({ "connection": primary, "database": "db2", "path": full })),
         ("mssql.restore", json!({ "connection": secondary, "database": "db2", "paths": [full], "replace": true })),
         ("mssql.backup", json!({ "connection": primary, "database": "db2", "path": log, "kind": "log" })),
     ];
-    run_cycle(&CrashableAgent::new(), &case).await;
+    CrashableAgent::new().test_change_after(&setup, action, params, ActionUndoMethod::RestoreFixture, &group).await;
 }
 
 async fn fencing_replaced_primary_is_idempotent(action: &'static str) {
@@ -236,8 +215,7 @@ async fn fencing_replaced_primary_is_idempotent(action: &'static str) {
 
     group.down_instance = Some("S2");
     group.undo().await;
-    let case = ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group);
-    run_cycle(&CrashableAgent::new(), &case).await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &group).await;
 }
 
 async fn demoting_former_primary_is_idempotent(action: &'static str) {
@@ -247,15 +225,13 @@ async fn demoting_former_primary_is_idempotent(action: &'static str) {
     group.undo().await;
 
     let params = group.params("S2", json!({ "primary": "S1" }));
-    let case = ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group);
-    run_cycle(&CrashableAgent::new(), &case).await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &group).await;
 }
 
 async fn requiring_secondaries_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("TO_COMMIT =").await;
     let params = group.params("S1", json!({ "count": 1 }));
-    let case = ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group);
-    run_cycle(&CrashableAgent::new(), &case).await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &group).await;
 }
 
 async fn adding_database_to_availability_group_is_idempotent(action: &'static str) {
@@ -268,23 +244,14 @@ async fn adding_database_to_availability_group_is_idempotent(action: &'static st
     made.expect("changed");
     let group = AvailabilityGroupFixture::new(lab, "ADD DATABASE").await;
     let params = group.params("S2", json!({ "database": "db3" }));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &group).await;
 }
 
 async fn availability_group_checks_are_read_only(synchronized: &'static str, role: &'static str, sample: &'static str) {
     let mut group = AvailabilityGroupFixture::healthy("").await;
     group.instance_to_kill = Some("S2");
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::checks(synchronized, group.params("S2", json!({})), SHORT, &group),
-    )
-    .await;
+    CrashableAgent::new().test_check(synchronized, group.params("S2", json!({})), SHORT, &group).await;
     let params = group.params("S2", json!({ "is": "secondary" }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(role, params, SHORT, &group)).await;
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(sample, group.params("S2", json!({})), SHORT, &group))
-        .await;
+    CrashableAgent::new().test_check(role, params, SHORT, &group).await;
+    CrashableAgent::new().test_check(sample, group.params("S2", json!({})), SHORT, &group).await;
 }

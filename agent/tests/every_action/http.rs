@@ -18,8 +18,7 @@ use tokio::{
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionEffectKind, ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
 };
 
 rows! {
@@ -80,14 +79,11 @@ impl SystemUnderTest for CountingHttpServer {
 async fn request_with_unless_is_sent_once(action: &'static str) {
     let server = CountingHttpServer::start().await;
     let params = json!({ "method": "POST", "url": server.url(), "unless": { "url": server.url() } });
-    let case = ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &*server);
-    run_cycle(&CrashableAgent::new(), &case).await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &*server).await;
 }
 
 async fn request_without_unless_is_not_resent_after_crash(action: &'static str) {
     let server = CountingHttpServer::start().await;
     let params = json!({ "method": "POST", "url": server.url() });
-    let kind = ActionEffectKind::Unobservable;
-    let case = ActionTestCase { action, params, kind, system: &*server, setup_steps: Vec::new() };
-    run_cycle(&CrashableAgent::new(), &case).await;
+    CrashableAgent::new().test_unobservable(action, params, &*server).await;
 }

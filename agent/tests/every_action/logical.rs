@@ -13,8 +13,7 @@ use serde_json::{Value, json};
 use super::{
     agent::CrashableAgent,
     appliances::{PASSWORD, SlonyFixture},
-    case::{ActionTestCase, SystemUnderTest},
-    cycle::run_cycle,
+    case::SystemUnderTest,
 };
 
 rows! {
@@ -62,11 +61,7 @@ impl SystemUnderTest for LogicalReplicationFixture {
 async fn logical_state_reports_publisher_and_subscriber(action: &'static str) {
     let database = LogicalReplicationFixture(SlonyFixture::start().await);
     database.execute(&format!("CREATE ROLE monitor LOGIN PASSWORD $${PASSWORD}$$")).await;
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::checks(action, database.params(&[]), TimeSpan::from_secs(10), &database),
-    )
-    .await;
+    CrashableAgent::new().test_check(action, database.params(&[]), TimeSpan::from_secs(10), &database).await;
     let status = database.status(&[]).await;
     assert_eq!(status.role, ReplicationRole::Primary);
     assert!(status.reason.contains("neither subscription sub nor publication pub"), "{status:?}");

@@ -19,11 +19,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use super::{
-    agent::CrashableAgent,
-    agent_process::FAILPOINTS,
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-};
+use super::{agent::CrashableAgent, agent_process::FAILPOINTS, case::SystemUnderTest};
 
 mod single_actions;
 
@@ -88,13 +84,14 @@ impl ServerPair {
         point: Failpoint,
     ) -> Value {
         agent.next_run();
-        let case = ActionTestCase::changes(action, self.with_server(host, params), ActionUndoMethod::NextRun, self);
+        let params = self.with_server(host, params);
         let is_check = baton_model::action::ActionSpec::of(action).is_check();
-        let report = agent.perform_with_crash("1", &case, if is_check { Failpoint::Received } else { point }).await;
+        let report =
+            agent.perform_with_crash(action, &params, if is_check { Failpoint::Received } else { point }).await;
         assert!(matches!(report.outcome, TaskOutcome::Changed | TaskOutcome::Unchanged), "{action}: {report:?}");
 
         let before = self.snapshot(Path::new("")).await;
-        let again = agent.attempt("1", 2, action, &case.params).await;
+        let again = agent.attempt("1", 2, action, &params).await;
         assert!(again.fault.is_none(), "{action}, {point:?}: {again:?}");
         assert_eq!(self.snapshot(Path::new("")).await, before, "{action}, {point:?}");
         report.data

@@ -21,8 +21,8 @@ use serde_json::json;
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
+    pg_leftovers::{append, follow_params},
 };
 
 rows! {
@@ -166,22 +166,9 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
     let agent = pair.agent();
     let stop_params = json!({ "server": pair.a.location(), "checkpoint": true });
     let start_params = json!({ "server": pair.a.location(), "role": "primary" });
-    run_cycle(
-        &agent,
-        &ActionTestCase::changes(
-            stop,
-            stop_params.clone(),
-            ActionUndoMethod::Action(start, start_params.clone()),
-            &pair,
-        ),
-    )
-    .await;
+    agent.test_change(stop, stop_params.clone(), ActionUndoMethod::Action(start, start_params.clone()), &pair).await;
     agent.prepare(stop, &stop_params).await;
-    run_cycle(
-        &agent,
-        &ActionTestCase::changes(start, start_params.clone(), ActionUndoMethod::Action(stop, stop_params), &pair),
-    )
-    .await;
+    agent.test_change(start, start_params.clone(), ActionUndoMethod::Action(stop, stop_params), &pair).await;
 
     // `pg.stop` must read a crashed server's final WAL position without starting the server. The test verifies that
     // position by starting the server as a standby and checking how far it replays.
@@ -238,8 +225,7 @@ async fn pg_sync_slots_is_idempotent(sync_slots: &'static str) {
     assert_eq!(read.data["member_slots"], json!([]), "only logical slots need member slots: {read:?}");
     let (copy, slots) =
         (json!({ "server": pair.b.location(), "permanent": ["barman"], "primary": read.data }), StandbySlots(&pair.b));
-    run_cycle(&agent, &ActionTestCase::changes(sync_slots, copy.clone(), ActionUndoMethod::RestoreFixture, &slots))
-        .await;
+    agent.test_change(sync_slots, copy.clone(), ActionUndoMethod::RestoreFixture, &slots).await;
 
     agent.prepare("pg.force_promote", &json!({ "server": pair.b.location(), "accept_data_loss": true })).await;
     agent.next_run();
@@ -282,11 +268,7 @@ async fn pg_maintenance_is_idempotent(restart: &'static str, archive: &'static s
     let (agent, server) = (pair.agent(), pair.b.location());
     PendingRestart(&pair).undo().await;
     let params = json!({ "server": server, "role": "standby" });
-    run_cycle(
-        &agent,
-        &ActionTestCase::changes(restart, params, ActionUndoMethod::RestoreFixture, &PendingRestart(&pair)),
-    )
-    .await;
+    agent.test_change(restart, params, ActionUndoMethod::RestoreFixture, &PendingRestart(&pair)).await;
 
     pair.undo().await;
     pair.a.run("SELECT pg_switch_wal()").await.expect("a complete segment");
@@ -299,7 +281,7 @@ async fn pg_maintenance_is_idempotent(restart: &'static str, archive: &'static s
     pair.save_initial_state();
     let files = "SELECT count(*)::text FROM pg_ls_dir('archive', true, false) AS file WHERE file ~ '^00000001.{16}$'";
     let (params, archived) = (json!({ "server": server }), QueriedPair(&pair, files));
-    run_cycle(&agent, &ActionTestCase::changes(archive, params, ActionUndoMethod::RestoreFixture, &archived)).await;
+    agent.test_change(archive, params, ActionUndoMethod::RestoreFixture, &archived).await;
 
     agent.next_run();
     let set =
@@ -325,16 +307,16 @@ impl SystemUnderTest for InvalidConfiguration<'_> {
 async fn maintenance_checks_change_nothing(restart: &'static str, databases: &'static str, consumers: &'static str) {
     let pair = PostgresPairFixture::new().await;
     let (agent, standby) = (pair.agent(), json!({ "server": pair.b.location(), "role": "standby" }));
-    run_cycle(&agent, &ActionTestCase::checks(restart, standby, SHORT, &InvalidConfiguration(&pair))).await;
-    run_cycle(&agent, &ActionTestCase::checks(databases, json!({ "server": pair.a.location() }), SHORT, &pair)).await;
-    run_cycle(&agent, &ActionTestCase::checks(consumers, json!({ "server": pair.a.location() }), SHORT, &pair)).await;
+    agent.test_check(restart, standby, SHORT, &InvalidConfiguration(&pair)).await;
+    agent.test_check(databases, json!({ "server": pair.a.location() }), SHORT, &pair).await;
+    agent.test_check(consumers, json!({ "server": pair.a.location() }), SHORT, &pair).await;
 }
 
 async fn pg_shut_down_keeps_the_role(shut_down: &'static str) {
     let pair = PostgresPairFixture::new().await;
     let (agent, params) = (pair.agent(), json!({ "server": pair.a.location() }));
     let undo = ActionUndoMethod::Action("pg.start", json!({ "server": pair.a.location(), "role": "primary" }));
-    run_cycle(&agent, &ActionTestCase::changes(shut_down, params.clone(), undo, &pair)).await;
+    agent.test_change(shut_down, params.clone(), undo, &pair).await;
 
     agent.prepare(shut_down, &params).await;
     assert!(pair.a.postmaster().is_none() && !pair.a.data().join("standby.signal").exists());
@@ -371,14 +353,14 @@ async fn pg_checks_and_synchronous_replication_are_idempotent(
     let agent = pair.agent();
     let sync_standbys = |names: &[&str]| json!({ "server": pair.a.location(), "standbys": names });
     let undo = ActionUndoMethod::Action(synchronous, sync_standbys(&[]));
-    run_cycle(&agent, &ActionTestCase::changes(synchronous, sync_standbys(&["b"]), undo, &pair)).await;
+    agent.test_change(synchronous, sync_standbys(&["b"]), undo, &pair).await;
     let primary = json!({ "server": pair.a.location(), "expect": "role == 'primary' && size(standbys) == 1" });
-    run_cycle(&agent, &ActionTestCase::checks(state, primary, SHORT, &pair)).await;
+    agent.test_check(state, primary, SHORT, &pair).await;
     let close = json!({ "server": pair.b.location(), "lag": "1MiB" });
-    run_cycle(&agent, &ActionTestCase::checks(ready, close, SHORT, &pair)).await;
+    agent.test_check(ready, close, SHORT, &pair).await;
     let upstream = json!({ "host": pair.a.address, "port": pair.a.port, "user": "postgres" });
     let login = json!({ "server": pair.b.location(), "upstream": upstream });
-    run_cycle(&agent, &ActionTestCase::checks(check_login, login, SHORT, &pair)).await;
+    agent.test_check(check_login, login, SHORT, &pair).await;
 
     // The standby is streaming, but nothing proves that it has all the WAL: the primary's agent is unreachable, and
     // synchronous replication is off. The standby must not count as ready.
@@ -424,9 +406,9 @@ async fn pg_promote_and_follow_are_idempotent(
     assert_eq!(stopped.outcome, TaskOutcome::Changed, "{stopped:?}");
     pair.save_initial_state();
     let proven = json!({ "server": pair.b.location(), "proof": stopped.data });
-    run_cycle(&agent, &ActionTestCase::changes(promote, proven.clone(), ActionUndoMethod::RestoreFixture, &pair)).await;
+    agent.test_change(promote, proven.clone(), ActionUndoMethod::RestoreFixture, &pair).await;
     let accepted = json!({ "server": pair.b.location(), "accept_data_loss": true });
-    run_cycle(&agent, &ActionTestCase::changes(force_promote, accepted, ActionUndoMethod::RestoreFixture, &pair)).await;
+    agent.test_change(force_promote, accepted, ActionUndoMethod::RestoreFixture, &pair).await;
 
     agent.next_run();
     let promoted = agent.perform("0", promote, &proven).await;
@@ -439,7 +421,7 @@ async fn pg_promote_and_follow_are_idempotent(
     // that is to follow it, including its service and data directory.
     let upstream = json!({ "host": pair.b.address, "port": pair.b.port, "user": "postgres" });
     let behind = json!({ "server": pair.a.location(), "name": "a", "upstream": upstream, "at_worst": "rewind" });
-    run_cycle(&agent, &ActionTestCase::changes(follow, behind.clone(), ActionUndoMethod::RestoreFixture, &pair)).await;
+    agent.test_change(follow, behind.clone(), ActionUndoMethod::RestoreFixture, &pair).await;
     agent.prepare(follow, &behind).await;
     let client = pair.a.client().await.expect("the server responds");
     let left = client.query("SELECT slot_name::text FROM pg_replication_slots", &[]).await.expect("its slots");
@@ -485,11 +467,8 @@ async fn diverged_primary_is_rewound_using_archive(follow: &str) {
     for name in ["postgresql.conf", "postgresql.auto.conf", "pg_hba.conf"] {
         fs::copy(pair.a.data().join(name), backup_directory.join(name)).expect("copied");
     }
-    let own = pair.a.data().join("postgresql.auto.conf");
-    fs::write(&own, fs::read_to_string(&own).expect("read") + "primary_conninfo = ''\n").expect("written");
-    let upstream = json!({ "host": pair.b.address, "port": pair.b.port, "user": "postgres" });
-    let params = json!({ "server": pair.a.location(), "name": "a", "upstream": upstream, "at_worst": "rewind" });
-    let rewound = agent.perform("1", follow, &params).await;
+    append(&pair.a, "postgresql.auto.conf", "primary_conninfo = ''");
+    let rewound = agent.perform("1", follow, &follow_params(&pair.a, &pair.b, "rewind")).await;
     assert_eq!(rewound.data["how"], "after a rewind", "{rewound:?}");
     let saved = glob::glob(&format!("{}.diverged-wal/1-*/{needed}", pair.a.data().display())).expect("a pattern");
     assert_eq!(saved.count(), 1, "the diverged WAL was not saved: {rewound:?}");

@@ -3,7 +3,7 @@
 use baton_model::{outcome::TaskReport, time::TimeSpan};
 use serde_json::{Value, json};
 
-use super::{case::ActionTestCase, cycle::run_cycle, pg::PostgresPairFixture};
+use super::pg::PostgresPairFixture;
 
 rows! {
     unreplicated_data_refuses_check_and_planned_stop("pg.check_unreplicated");
@@ -24,8 +24,7 @@ async fn unreplicated_data_refuses_check_and_planned_stop(check: &'static str) {
     pair.a.run("CREATE UNLOGGED TABLE empty (id serial)").await.expect("a table");
     pair.save_initial_state();
     let (agent, server) = (pair.agent(), pair.a.location());
-    run_cycle(&agent, &ActionTestCase::checks(check, json!({ "server": server }), TimeSpan::from_secs(10), &pair))
-        .await;
+    agent.test_check(check, json!({ "server": server }), TimeSpan::from_secs(10), &pair).await;
     let perform = async |action: &str, exempt: Value| {
         agent.perform_in_planned_move(action, &json!({ "server": server, "exempt": exempt })).await
     };

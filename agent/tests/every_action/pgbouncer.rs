@@ -35,8 +35,7 @@ use serde_json::{Value, json};
 use super::{
     agent::CrashableAgent,
     agent_process::{self, StaticSecretProvider},
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
 };
 
 rows! {
@@ -223,21 +222,21 @@ impl SystemUnderTest for TestPooler {
 async fn check_fails_without_an_entry(action: &'static str) {
     let Some(pooler) = TestPooler::start(ENTRY).await else { return };
     let params = pooler.params(json!({ "from": OLD, "primary": NEW }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, TimeSpan::from_secs(30), &pooler)).await;
+    CrashableAgent::new().test_check(action, params, TimeSpan::from_secs(30), &pooler).await;
 }
 
 async fn pause_is_idempotent_and_survives_agent_crash(action: &'static str) {
     let Some(pooler) = TestPooler::start(ENTRY).await else { return };
     let undo = ActionUndoMethod::Action(action, pooler.params(json!({ "primary": OLD, "resume": true })));
     let params = pooler.params(json!({ "primary": OLD, "wait": "30s" }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &pooler)).await;
+    CrashableAgent::new().test_change(action, params, undo, &pooler).await;
 }
 
 async fn route_is_idempotent_and_survives_agent_crash(action: &'static str) {
     let Some(pooler) = TestPooler::start(ENTRY).await else { return };
     let undo = ActionUndoMethod::Action(action, pooler.params(json!({ "from": NEW, "primary": OLD })));
     let params = pooler.params(json!({ "from": OLD, "primary": NEW }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &pooler)).await;
+    CrashableAgent::new().test_change(action, params, undo, &pooler).await;
 }
 
 #[tokio::test]

@@ -12,8 +12,7 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionEffectKind, ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
     snapshot::files_below,
 };
 
@@ -64,20 +63,13 @@ async fn command_with_verifiable_effect_is_idempotent(action: &'static str) {
         json!({ "argv": fixture.shell("echo x >> \"$effects\"; echo made > \"$world/made\""), "creates": made });
     let gone = json!({ "argv": ["/bin/sh", "-c", format!("! test -e '{}'", made.display())] });
     let undo = ActionUndoMethod::Action("exec.run", json!({ "argv": ["/bin/rm", made], "unless": gone }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &fixture)).await;
+    CrashableAgent::new().test_change(action, params, undo, &fixture).await;
 }
 
 async fn command_with_unverifiable_effect_is_not_retried_after_crash(action: &'static str) {
     let fixture = CommandFixture::new();
     let params = json!({ "argv": fixture.shell("echo x >> \"$effects\"") });
-    let case = ActionTestCase {
-        action,
-        params,
-        kind: ActionEffectKind::Unobservable,
-        system: &fixture,
-        setup_steps: Vec::new(),
-    };
-    run_cycle(&CrashableAgent::new(), &case).await;
+    CrashableAgent::new().test_unobservable(action, params, &fixture).await;
 }
 
 /// A simulated Lync Persistent Chat pool: the state that the mock PowerShell stores, and its log of mutating cmdlet
@@ -125,5 +117,5 @@ async fn powershell_cmdlet_is_idempotent(action: &'static str) {
     // state.
     let observed = agent.observe(action, &set("FailedOver")).await;
     assert!(matches!(observed, Ok(DryRunObservation::Differs { .. })), "{observed:?}");
-    run_cycle(&agent, &ActionTestCase::changes(action, set("FailedOver"), undo, &pool)).await;
+    agent.test_change(action, set("FailedOver"), undo, &pool).await;
 }

@@ -14,8 +14,7 @@ use tokio::time::timeout;
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
     pg::PostgresPairFixture,
 };
 
@@ -91,16 +90,16 @@ async fn promotions_are_idempotent(promote: &'static str, force_promote: &'stati
     let stopped = state_after(&agent, "replica.stop", &pair.a, json!({})).await;
     pair.save_initial_state();
     let proven = params(&pair.b, json!({ "until": stopped.position, "quorum": quorum(1, &[]) }));
-    run_cycle(&agent, &ActionTestCase::changes(promote, proven, ActionUndoMethod::RestoreFixture, &pair)).await;
+    agent.test_change(promote, proven, ActionUndoMethod::RestoreFixture, &pair).await;
     let forced = params(&pair.b, json!({ "quorum": quorum(0, &[]) }));
-    run_cycle(&agent, &ActionTestCase::changes(force_promote, forced, ActionUndoMethod::RestoreFixture, &pair)).await;
+    agent.test_change(force_promote, forced, ActionUndoMethod::RestoreFixture, &pair).await;
 }
 
 async fn stop_replication_and_catch_up_are_idempotent(stop_replication: &'static str, catch_up: &'static str) {
     let mut fixture = StandbyFixture(PostgresPairFixture::new().await);
     let (agent, standby) = (fixture.0.agent(), params(&fixture.0.b, json!({})));
     let undo = || ActionUndoMethod::RestoreFixture;
-    run_cycle(&agent, &ActionTestCase::changes(stop_replication, standby.clone(), undo(), &fixture)).await;
+    agent.test_change(stop_replication, standby.clone(), undo(), &fixture).await;
 
     agent.prepare(stop_replication, &standby).await;
     fixture.0.a.run("INSERT INTO t VALUES (0)").await.expect("a commit");
@@ -108,7 +107,7 @@ async fn stop_replication_and_catch_up_are_idempotent(stop_replication: &'static
     fixture.0.save_initial_state();
     fixture.0.is_replicating = false;
     let fetch = params(&fixture.0.b, json!({ "until": until, "upstream": upstream(&fixture.0.a) }));
-    run_cycle(&agent, &ActionTestCase::changes(catch_up, fetch, undo(), &fixture)).await;
+    agent.test_change(catch_up, fetch, undo(), &fixture).await;
 }
 
 async fn resume_replication_is_idempotent(resume_replication: &'static str) {
@@ -124,7 +123,7 @@ async fn resume_replication_is_idempotent(resume_replication: &'static str) {
     );
 
     let undo = ActionUndoMethod::Action("replica.stop_replication", standby.clone());
-    run_cycle(&agent, &ActionTestCase::changes(resume_replication, standby, undo, &fixture)).await;
+    agent.test_change(resume_replication, standby, undo, &fixture).await;
 }
 
 async fn primary_actions_and_checks_are_idempotent(
@@ -136,13 +135,13 @@ async fn primary_actions_and_checks_are_idempotent(
     let fixture = StandbyFixture(PostgresPairFixture::new().await);
     let (pair, agent) = (&fixture.0, fixture.0.agent());
     let start = ActionUndoMethod::Action("pg.start", params(&pair.a, json!({ "role": "primary" })));
-    run_cycle(&agent, &ActionTestCase::changes(stop, params(&pair.a, json!({})), start, pair)).await;
+    agent.test_change(stop, params(&pair.a, json!({})), start, pair).await;
     let set = |quorum: CommitQuorum| params(&pair.a, json!({ "quorum": quorum }));
     let undo = ActionUndoMethod::Action(set_synchronous, set(quorum(0, &[])));
-    run_cycle(&agent, &ActionTestCase::changes(set_synchronous, set(quorum(1, &["b"])), undo, pair)).await;
+    agent.test_change(set_synchronous, set(quorum(1, &["b"])), undo, pair).await;
     for check in [status, check_upstream] {
         let standby = params(&pair.b, json!({}));
-        run_cycle(&agent, &ActionTestCase::checks(check, standby, TimeSpan::from_secs(10), &fixture)).await;
+        agent.test_check(check, standby, TimeSpan::from_secs(10), &fixture).await;
     }
 }
 

@@ -16,8 +16,7 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionEffectKind, ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
 };
 
 rows! {
@@ -127,47 +126,39 @@ impl Drop for SysvServiceFixture {
 async fn service_start_is_idempotent(action: &'static str) {
     let service = SysvServiceFixture::new("start", false);
     let undo = ActionUndoMethod::Action("service.stop", service.params());
-    run_cycle(&service.agent(), &ActionTestCase::changes(action, service.params(), undo, &service)).await;
+    service.agent().test_change(action, service.params(), undo, &service).await;
 }
 
 async fn service_stop_is_idempotent(action: &'static str) {
     let service = SysvServiceFixture::new("stop", true);
     let undo = ActionUndoMethod::Action("service.start", service.params());
-    run_cycle(&service.agent(), &ActionTestCase::changes(action, service.params(), undo, &service)).await;
+    service.agent().test_change(action, service.params(), undo, &service).await;
 }
 
 async fn service_restart_is_not_retried_after_crash(action: &'static str) {
     let service = SysvServiceFixture::new("start", true);
-    let case = ActionTestCase {
-        action,
-        params: service.params(),
-        kind: ActionEffectKind::Unobservable,
-        system: &service,
-        setup_steps: Vec::new(),
-    };
-    run_cycle(&service.agent(), &case).await;
+    service.agent().test_unobservable(action, service.params(), &service).await;
     assert!(service.is_running());
 }
 
 async fn service_reload_is_repeated_after_crash(action: &'static str) {
     let service = SysvServiceFixture::new("reload", true);
-    let (agent, kind) = (service.agent(), ActionEffectKind::Unobservable);
-    let case = ActionTestCase { action, params: service.params(), kind, system: &service, setup_steps: Vec::new() };
+    let agent = service.agent();
     for (point, total) in [(Failpoint::Started, 1), (Failpoint::Acted, 3), (Failpoint::Finished, 4)] {
         agent.next_run();
-        let report = agent.perform_with_crash("1", &case, point).await;
+        let report = agent.perform_with_crash(action, &service.params(), point).await;
         assert_eq!((report.outcome, service.effects()), (TaskOutcome::Changed, Some(total)), "{point:?}: {report:?}");
     }
 }
 
 async fn service_running_check_is_read_only(action: &'static str) {
     let service = SysvServiceFixture::new("start", true);
-    run_cycle(&service.agent(), &ActionTestCase::checks(action, service.params(), SHORT, &service)).await;
+    service.agent().test_check(action, service.params(), SHORT, &service).await;
 }
 
 async fn service_stopped_check_is_read_only(action: &'static str) {
     let service = SysvServiceFixture::new("start", false);
-    run_cycle(&service.agent(), &ActionTestCase::checks(action, service.params(), SHORT, &service)).await;
+    service.agent().test_check(action, service.params(), SHORT, &service).await;
 }
 
 /// Two running processes of a test program. Actions select them by the path of the executable.
@@ -244,14 +235,10 @@ async fn process_stop_is_idempotent(action: &'static str) {
     let mut params = workers.params();
     params["grace"] = json!("5s");
     params["settle"] = json!("100ms");
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &workers),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &workers).await;
 }
 
 async fn process_running_check_is_read_only(action: &'static str) {
     let workers = WorkerProcessFixture::new().await;
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, workers.params(), SHORT, &workers)).await;
+    CrashableAgent::new().test_check(action, workers.params(), SHORT, &workers).await;
 }

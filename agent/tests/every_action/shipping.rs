@@ -17,10 +17,9 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
     instances::{DATABASE, LogShippingFixture, PRIMARY, SECONDARY},
-    snapshot::files_below,
+    snapshot::{copy_directory, files_below},
 };
 
 rows! {
@@ -170,18 +169,6 @@ impl SystemUnderTest for LogShippingSystemUnderTest {
     }
 }
 
-fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("made");
-    for entry in fs::read_dir(from).expect("a directory").flatten() {
-        let target = to.join(entry.file_name());
-        if entry.file_type().expect("a kind").is_dir() {
-            copy_directory(&entry.path(), &target);
-        } else if entry.file_type().expect("a kind").is_file() {
-            fs::copy(entry.path(), target).expect("copied");
-        }
-    }
-}
-
 /// Creates an environment with five log backups on the share and, if `copied`, also in the secondary's own directory.
 async fn with_five_log_backups(copied: bool) -> LogShippingFixture {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
@@ -198,18 +185,12 @@ fn text(fixture: &LogShippingFixture, name: &str) -> String {
 }
 
 async fn database_backup_is_idempotent(action: &'static str) {
-    let shipped = LogShippingSystemUnderTest::new(
-        LogShippingFixture::with_seeded_secondary().await,
-        Some((PRIMARY, "BACKUP DATABASE [mgc] TO DISK")),
-    );
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    let shipped = LogShippingSystemUnderTest::new(fixture, Some((PRIMARY, "BACKUP DATABASE [mgc] TO DISK")));
     let params = shipped.params(PRIMARY, json!({ "path": text(&shipped.fixture, "share/mine.bak") }));
     // Compare file names only, because a backup contains a timestamp and its bytes differ each time.
     let named = LogShippingComparedByFileName(&shipped);
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &named),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &named).await;
 }
 
 /// Like the wrapped fixture, but its snapshot lists the files on the share by name only.
@@ -243,11 +224,7 @@ async fn database_restore_is_idempotent(action: &'static str) {
     }
     let shipped = LogShippingSystemUnderTest::new(fixture, Some((SECONDARY, "RESTORE DATABASE [mgc] FROM")));
     let params = shipped.params(SECONDARY, json!({ "paths": paths, "then": "recovery" }));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &shipped).await;
 }
 
 async fn killing_database_connections_is_idempotent(action: &'static str) {
@@ -259,43 +236,27 @@ async fn killing_database_connections_is_idempotent(action: &'static str) {
         shipped.users.lock().expect("the lock is not poisoned").push(user);
     }
     let params = shipped.params(SECONDARY, json!({}));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &shipped).await;
 }
 
 async fn copying_log_backups_is_idempotent(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(with_five_log_backups(false).await, None);
     let more = json!({ "source": text(&shipped.fixture, "share"), "destination": text(&shipped.fixture, "own") });
     let params = shipped.params(SECONDARY, more);
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &shipped).await;
 }
 
 async fn applying_log_backups_is_idempotent(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(with_five_log_backups(true).await, Some((SECONDARY, "/a.trn' WITH")));
     let params = shipped.params(SECONDARY, json!({ "directory": text(&shipped.fixture, "own") }));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &shipped).await;
 }
 
 async fn recovering_log_shipping_secondary_is_idempotent(action: &'static str) {
     let shipped =
         LogShippingSystemUnderTest::new(with_five_log_backups(false).await, Some((SECONDARY, "WITH RECOVERY")));
     let params = shipped.params(SECONDARY, json!({}));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &shipped).await;
 }
 
 async fn fencing_log_shipping_primary_is_idempotent(action: &'static str) {
@@ -303,7 +264,7 @@ async fn fencing_log_shipping_primary_is_idempotent(action: &'static str) {
     let params = shipped.params(PRIMARY, json!({ "replaced_at": 1 }));
     let undo =
         ActionUndoMethod::Action("mssql.log_shipping.recover", shipped.params(PRIMARY, json!({ "read_write": true })));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &shipped)).await;
+    CrashableAgent::new().test_change(action, params, undo, &shipped).await;
 }
 
 fn primary(shipped: &LogShippingSystemUnderTest) -> Value {
@@ -322,25 +283,17 @@ fn secondary(shipped: &LogShippingSystemUnderTest) -> Value {
 }
 
 async fn configuring_log_shipping_primary_is_idempotent(action: &'static str) {
-    let shipped = LogShippingSystemUnderTest::new(
-        LogShippingFixture::with_seeded_secondary().await,
-        Some((PRIMARY, "sp_add_log_shipping_primary_database")),
-    );
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    let shipped = LogShippingSystemUnderTest::new(fixture, Some((PRIMARY, "sp_add_log_shipping_primary_database")));
     let params = primary(&shipped);
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
-    )
-    .await;
+    CrashableAgent::new().test_change(action, params, ActionUndoMethod::RestoreFixture, &shipped).await;
 }
 
 async fn configuring_log_shipping_secondary_is_idempotent(action: &'static str) {
-    let shipped = LogShippingSystemUnderTest::new(
-        LogShippingFixture::with_seeded_secondary().await,
-        Some((SECONDARY, "sp_add_log_shipping_secondary_database")),
-    );
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    let shipped = LogShippingSystemUnderTest::new(fixture, Some((SECONDARY, "sp_add_log_shipping_secondary_database")));
     let undo = ActionUndoMethod::Action("mssql.log_shipping.remove", shipped.params(SECONDARY, json!({})));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, secondary(&shipped), undo, &shipped)).await;
+    CrashableAgent::new().test_change(action, secondary(&shipped), undo, &shipped).await;
 }
 
 async fn removing_log_shipping_is_idempotent(action: &'static str) {
@@ -354,11 +307,11 @@ async fn removing_log_shipping_is_idempotent(action: &'static str) {
     );
     let undo = ActionUndoMethod::Action("mssql.log_shipping.secondary", secondary(&shipped));
     let params = shipped.params(SECONDARY, json!({}));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &shipped)).await;
+    CrashableAgent::new().test_change(action, params, undo, &shipped).await;
 }
 
 async fn log_shipping_state_check_is_read_only(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(LogShippingFixture::with_seeded_secondary().await, None);
     let params = shipped.params(SECONDARY, json!({}));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &shipped)).await;
+    CrashableAgent::new().test_check(action, params, SHORT, &shipped).await;
 }

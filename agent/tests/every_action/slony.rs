@@ -17,8 +17,7 @@ use serde_json::{Value, json};
 use super::{
     agent::CrashableAgent,
     appliances::{DATABASES, SlonyFixture, SlonyTestServer, processes, signal},
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
     services::SysvServiceFixture,
 };
 
@@ -175,11 +174,6 @@ impl SlonyPairFixture {
             if !slony.get::<_, bool>(0) {
                 continue;
             }
-            let mut append_query = async |what: &str, sql: &str| {
-                let rows = client.query(sql, &[]).await.unwrap_or_else(|error| panic!("{what}: {error:?}"));
-                let cells: Vec<String> = rows.iter().map(|row| row.get::<_, String>(0)).collect();
-                let _ = writeln!(text, "{database} {what}: {}", cells.join("; "));
-            };
             append_query("local node", "SELECT _slony.getlocalnodeid('_slony')::text").await;
             append_query("nodes", "SELECT no_id::text FROM _slony.sl_node ORDER BY 1").await;
             append_query("sets", "SELECT set_id || ' of ' || set_origin || ' ' || (set_locked IS NOT NULL) FROM _slony.sl_set ORDER BY 1").await;
@@ -271,8 +265,7 @@ async fn slony_copy_is_idempotent(copy: &'static str) {
     }
     let pair = SlonyPairFixture::new(fixture, [false, false]).await;
     let params = with_databases(json!({ "from": pair.fixture.a.server(), "to": pair.fixture.b.server() }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(copy, params, ActionUndoMethod::RestoreFixture, &pair))
-        .await;
+    CrashableAgent::new().test_change(copy, params, ActionUndoMethod::RestoreFixture, &pair).await;
 }
 
 async fn slony_init_and_drop_are_idempotent(init: &'static str, drop: &'static str) {
@@ -280,10 +273,9 @@ async fn slony_init_and_drop_are_idempotent(init: &'static str, drop: &'static s
     let agent = CrashableAgent::new();
     let one = with_databases(json!({ "origin": pair.fixture.a.server(), "primary": "A" }));
     let none = with_databases(json!({ "server": pair.fixture.a.server() }));
-    run_cycle(&agent, &ActionTestCase::changes(init, one.clone(), ActionUndoMethod::Action(drop, none.clone()), &pair))
-        .await;
+    agent.test_change(init, one.clone(), ActionUndoMethod::Action(drop, none.clone()), &pair).await;
     agent.prepare(init, &one).await;
-    run_cycle(&agent, &ActionTestCase::changes(drop, none, ActionUndoMethod::Action(init, one), &pair)).await;
+    agent.test_change(drop, none, ActionUndoMethod::Action(init, one), &pair).await;
 }
 
 /// Builds the action parameters for both Slony servers, with the first server as the origin.
@@ -300,13 +292,9 @@ async fn slony_start_and_stop_are_idempotent(start: &'static str, stop: &'static
     let (agent, a) = (CrashableAgent::new(), &pair.fixture.a);
     let running = with_databases(json!({ "server": a.server(), "scripts": a.scripts() }));
     let ended = with_databases(json!({ "server": a.server(), "arguments_contain": a.conninfo_prefix() }));
-    run_cycle(
-        &agent,
-        &ActionTestCase::changes(start, running.clone(), ActionUndoMethod::Action(stop, ended.clone()), &pair),
-    )
-    .await;
+    agent.test_change(start, running.clone(), ActionUndoMethod::Action(stop, ended.clone()), &pair).await;
     agent.prepare(start, &running).await;
-    run_cycle(&agent, &ActionTestCase::changes(stop, ended, ActionUndoMethod::Action(start, running), &pair)).await;
+    agent.test_change(stop, ended, ActionUndoMethod::Action(start, running), &pair).await;
 }
 
 async fn slony_fence_stops_only_services_of_replaced_origin(fence: &'static str) {
@@ -322,8 +310,7 @@ async fn slony_fence_stops_only_services_of_replaced_origin(fence: &'static str)
     }
 
     let replaced = params(&origin, &origin);
-    let case = ActionTestCase::changes(fence, replaced, ActionUndoMethod::RestoreFixture, &service);
-    run_cycle(&service.agent(), &case).await;
+    service.agent().test_change(fence, replaced, ActionUndoMethod::RestoreFixture, &service).await;
 }
 
 async fn slony_join_is_idempotent(join: &'static str) {
@@ -332,18 +319,14 @@ async fn slony_join_is_idempotent(join: &'static str) {
     let (agent, pair) = (CrashableAgent::new(), SlonyPairFixture::new(fixture, [false, false]).await);
     let mut joined = both(&pair.fixture);
     joined["complete_set"] = json!(true);
-    run_cycle(&agent, &ActionTestCase::changes(join, joined, ActionUndoMethod::RestoreFixture, &pair)).await;
+    agent.test_change(join, joined, ActionUndoMethod::RestoreFixture, &pair).await;
 }
 
 async fn slony_subscribe_is_idempotent(subscribe: &'static str) {
     let fixture = SlonyFixture::start().await;
     fixture.assert_changes("slony.init", both(&fixture)).await;
     let pair = SlonyPairFixture::new(fixture, [true, true]).await;
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(subscribe, both(&pair.fixture), ActionUndoMethod::RestoreFixture, &pair),
-    )
-    .await;
+    CrashableAgent::new().test_change(subscribe, both(&pair.fixture), ActionUndoMethod::RestoreFixture, &pair).await;
 }
 
 async fn slony_move_set_is_idempotent(move_set: &'static str) {
@@ -351,11 +334,7 @@ async fn slony_move_set_is_idempotent(move_set: &'static str) {
     let (a, b) = (pair.fixture.a.server(), pair.fixture.b.server());
     let there = with_databases(json!({ "old_origin": a, "new_origin": b }));
     let back = with_databases(json!({ "old_origin": b, "new_origin": a }));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(move_set, there, ActionUndoMethod::Action(move_set, back), &pair),
-    )
-    .await;
+    CrashableAgent::new().test_change(move_set, there, ActionUndoMethod::Action(move_set, back), &pair).await;
 }
 
 async fn slony_checks_are_read_only(
@@ -370,17 +349,13 @@ async fn slony_checks_are_read_only(
     let agent = CrashableAgent::new();
     let between = with_databases(json!({ "origin": a, "subscriber": b }));
     pair.fault = InjectedSlonyFault::StopReplication;
-    run_cycle(&agent, &ActionTestCase::checks(caught_up, between.clone(), WAIT_TIMEOUT, &pair)).await;
-    run_cycle(&agent, &ActionTestCase::checks(verify, between.clone(), WAIT_TIMEOUT, &pair)).await;
+    agent.test_check(caught_up, between.clone(), WAIT_TIMEOUT, &pair).await;
+    agent.test_check(verify, between.clone(), WAIT_TIMEOUT, &pair).await;
     pair.fault = InjectedSlonyFault::DropSchema;
-    run_cycle(
-        &agent,
-        &ActionTestCase::checks(origin, with_databases(json!({ "server": a, "local_id": 1 })), SHORT, &pair),
-    )
-    .await;
+    agent.test_check(origin, with_databases(json!({ "server": a, "local_id": 1 })), SHORT, &pair).await;
     pair.fault = InjectedSlonyFault::KillServer(0);
-    run_cycle(&agent, &ActionTestCase::checks(state, with_databases(json!({ "server": a })), SHORT, &pair)).await;
-    run_cycle(&agent, &ActionTestCase::checks(columns, between, SHORT, &pair)).await;
+    agent.test_check(state, with_databases(json!({ "server": a })), SHORT, &pair).await;
+    agent.test_check(columns, between, SHORT, &pair).await;
 }
 
 async fn slony_failover_actions_are_idempotent(
@@ -401,23 +376,15 @@ async fn slony_failover_actions_are_idempotent(
     }
     let mut pair = SlonyPairFixture::new(fixture, [false, false]).await;
     pair.fault = InjectedSlonyFault::KillServer(1);
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(evidence, of_b, SHORT, &pair)).await;
+    CrashableAgent::new().test_check(evidence, of_b, SHORT, &pair).await;
     pair.fault = InjectedSlonyFault::KillServer(0);
     let lost = with_databases(json!({ "server": a, "evidence": known }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(lost_rows, lost, SHORT, &pair)).await;
+    CrashableAgent::new().test_check(lost_rows, lost, SHORT, &pair).await;
 
     pair.down_server = Some(0);
     pair.fixture.a.kill();
     let ahead = with_databases(json!({ "server": b, "by": 1_000_000 }));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(advance_sequences, ahead, ActionUndoMethod::RestoreFixture, &pair),
-    )
-    .await;
+    CrashableAgent::new().test_change(advance_sequences, ahead, ActionUndoMethod::RestoreFixture, &pair).await;
     let forced = with_databases(json!({ "failed": a, "backup": b }));
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::changes(failover, forced, ActionUndoMethod::RestoreFixture, &pair),
-    )
-    .await;
+    CrashableAgent::new().test_change(failover, forced, ActionUndoMethod::RestoreFixture, &pair).await;
 }

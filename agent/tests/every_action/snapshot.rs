@@ -1,4 +1,4 @@
-//! Helpers for comparing system state as text snapshots, and for waiting on a condition.
+//! Helpers for comparing system state as text snapshots, and for saving that state.
 
 use std::{fmt::Write as _, fs, os::unix::fs::MetadataExt as _, path::Path};
 
@@ -33,4 +33,16 @@ pub fn files_below(directory: &Path) -> String {
         let _ = writeln!(text, "{name} {:o} {} {}", metadata.mode(), metadata.uid(), bytes.escape_ascii());
     }
     text
+}
+
+pub fn copy_directory(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("made");
+    for entry in fs::read_dir(from).expect("a directory").flatten() {
+        let target = to.join(entry.file_name());
+        if entry.file_type().expect("a kind").is_dir() {
+            copy_directory(&entry.path(), &target);
+        } else if entry.file_type().expect("a kind").is_file() {
+            fs::copy(entry.path(), target).expect("copied");
+        }
+    }
 }

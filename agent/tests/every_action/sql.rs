@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 use super::{
     agent::CrashableAgent,
     appliances::{PASSWORD, SlonyFixture},
-    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
-    cycle::run_cycle,
+    case::{ActionUndoMethod, SystemUnderTest},
 };
 
 rows! {
@@ -52,9 +51,9 @@ fn add(fixture: &SlonyFixture, difference: i32, wanted: i32) -> Value {
 async fn sql_exec_is_idempotent_and_query_is_read_only(exec: &'static str, query: &'static str) {
     let fixture = SlonyFixture::start().await;
     let undo = ActionUndoMethod::Action("sql.exec", add(&fixture, -1, 0));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(exec, add(&fixture, 1, 1), undo, &fixture)).await;
+    CrashableAgent::new().test_change(exec, add(&fixture, 1, 1), undo, &fixture).await;
     let params = json!({
         "connection": connection(&fixture), "sql": "SELECT max(capabilities) AS most FROM appliance", "expect": "rows[0].most < 10",
     });
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(query, params, SHORT, &fixture)).await;
+    CrashableAgent::new().test_check(query, params, SHORT, &fixture).await;
 }

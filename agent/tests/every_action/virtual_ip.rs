@@ -11,11 +11,7 @@ use baton_model::{
 use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
-use super::{
-    agent::CrashableAgent,
-    case::{ActionTestCase, ActionUndoMethod},
-    cycle::run_cycle,
-};
+use super::{agent::CrashableAgent, case::ActionUndoMethod};
 
 mod segment;
 
@@ -31,8 +27,7 @@ const ADDRESSES: [(&str, &str); 2] = [("10.0.0.10", "10.0.0.10/24"), ("fd00::10"
 async fn virtual_ip_is_idempotent_and_survives_agent_crash(action: &'static str) {
     let Some(segment) = NetworkSegment::create().await else { return };
     let undo = ActionUndoMethod::Action(action, json!({ "address": "10.0.0.10/24", "absent": true }));
-    let case = ActionTestCase::changes(action, json!({ "address": "10.0.0.10/24" }), undo, &segment);
-    run_cycle(&CrashableAgent::new(), &case).await;
+    CrashableAgent::new().test_change(action, json!({ "address": "10.0.0.10/24" }), undo, &segment).await;
 }
 
 async fn perform(params: Value) -> TaskReport {

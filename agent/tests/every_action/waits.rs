@@ -16,12 +16,7 @@ use async_trait::async_trait;
 use baton_model::time::TimeSpan;
 use serde_json::json;
 
-use super::{
-    agent::CrashableAgent,
-    case::{ActionTestCase, SystemUnderTest},
-    cycle::run_cycle,
-    snapshot::files_below,
-};
+use super::{agent::CrashableAgent, case::SystemUnderTest, snapshot::files_below};
 
 rows! {
     wait_tcp_fails_when_port_is_closed("wait.tcp");
@@ -96,19 +91,25 @@ impl Drop for HttpServerFixture {
 async fn wait_tcp_fails_when_port_is_closed(action: &'static str) {
     let server = HttpServerFixture::new();
     let params = json!({ "host": "127.0.0.1", "port": server.address.port(), "every": "100ms" });
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &server)).await;
+    CrashableAgent::new().test_check(action, params, SHORT, &server).await;
 }
 
 async fn wait_http_fails_when_server_is_down(action: &'static str) {
     let server = HttpServerFixture::new();
     let params = json!({ "url": format!("http://{}/", server.address), "body_contains": "ready", "every": "100ms" });
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &server)).await;
+    CrashableAgent::new().test_check(action, params, SHORT, &server).await;
 }
 
 /// A directory with a marker file that a command checks for.
 struct MarkerFileFixture(tempfile::TempDir);
 
 impl MarkerFileFixture {
+    fn new() -> Self {
+        let fixture = Self(tempfile::tempdir().expect("a directory"));
+        fs::write(fixture.mark(), "").expect("written");
+        fixture
+    }
+
     fn mark(&self) -> PathBuf {
         self.0.path().join("ready")
     }
@@ -126,44 +127,36 @@ impl SystemUnderTest for MarkerFileFixture {
 }
 
 async fn waiting_for_command_fails_when_command_keeps_failing(action: &'static str) {
-    let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
-    fs::write(fixture.mark(), "").expect("written");
+    let fixture = MarkerFileFixture::new();
     let params =
         json!({ "argv": ["/bin/sh", "-c", format!("test -e '{}'", fixture.mark().display())], "every": "100ms" });
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &fixture)).await;
+    CrashableAgent::new().test_check(action, params, SHORT, &fixture).await;
 }
 
 async fn wait_log_fails_when_line_is_missing(action: &'static str) {
-    let (agent, fixture) = (CrashableAgent::new(), MarkerFileFixture(tempfile::tempdir().expect("a directory")));
+    let (agent, fixture) = (CrashableAgent::new(), MarkerFileFixture::new());
     fs::write(fixture.mark(), "starting\n").expect("written");
     let end = agent.perform("0", action, &json!({ "path": fixture.mark() })).await;
     fs::write(fixture.mark(), "starting\nstarted\n").expect("written");
     let params = json!({ "path": fixture.mark(), "matches": "started", "since": end.data["offset"] });
-    run_cycle(&agent, &ActionTestCase::checks(action, params, TimeSpan(300), &fixture)).await;
+    agent.test_check(action, params, TimeSpan(300), &fixture).await;
 }
 
 async fn exec_check_fails_on_unexpected_output(action: &'static str) {
-    let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
-    fs::write(fixture.mark(), "").expect("written");
+    let fixture = MarkerFileFixture::new();
     let params = json!({ "argv": ["/bin/ls", fixture.0.path()], "expect": "output == 'ready'" });
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &fixture)).await;
+    CrashableAgent::new().test_check(action, params, SHORT, &fixture).await;
 }
 
 async fn disk_space_check_fails_for_missing_path(action: &'static str) {
-    let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
-    fs::write(fixture.mark(), "").expect("written");
+    let fixture = MarkerFileFixture::new();
     let params = json!({ "path": fixture.mark(), "free": "1KiB", "memory": "1KiB" });
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &fixture)).await;
+    CrashableAgent::new().test_check(action, params, SHORT, &fixture).await;
 }
 
 async fn pause_fails_when_step_timeout_is_shorter_than_pause(action: &'static str) {
-    let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
-    fs::write(fixture.mark(), "").expect("written");
+    let fixture = MarkerFileFixture::new();
     // A pause action can fail only if the step's timeout is shorter than the pause.
     let too_short = TimeSpan(100);
-    run_cycle(
-        &CrashableAgent::new(),
-        &ActionTestCase::checks(action, json!({ "lasts": "200ms" }), too_short, &fixture),
-    )
-    .await;
+    CrashableAgent::new().test_check(action, json!({ "lasts": "200ms" }), too_short, &fixture).await;
 }
