@@ -1,7 +1,6 @@
 use baton_model::{
     assignment::HostRole,
     fence::{FencingToken, LeaderTerm},
-    ids::Epoch,
 };
 use proptest::prelude::*;
 
@@ -16,16 +15,9 @@ fn ledger() -> JournalContents {
 fn assignment(group: &str, epoch: u64, index: u64) -> RoleAssignment {
     RoleAssignment {
         group: group.parse().expect("a name"),
-        epoch: Epoch(epoch),
-        index,
-        member: None,
-        part: HostRole::Standby,
         lease: Some(Lease { lasts: TimeSpan(epoch * 1_000), stop_within: TimeSpan(1_000) }),
         components: Vec::new(),
-        forced: false,
-        fast_detection: None,
-        failsafe_standbys: Default::default(),
-        supervision: Default::default(),
+        ..crate::lease::tests::assignment(HostRole::Standby, epoch, index)
     }
 }
 

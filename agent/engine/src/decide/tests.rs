@@ -60,6 +60,17 @@ fn ledger() -> JournalContents {
     ledger
 }
 
+fn received(order: &TaskOrder) -> JournaledTaskState {
+    JournaledTaskState::Received { order: order.clone(), received: Moment(0) }
+}
+
+#[track_caller]
+fn admit_and_commit(ledger: &mut JournalContents, order: &TaskOrder) {
+    let decision = admit(ledger, "c1", &host(), order, TaskExecutionState::Absent, Moment(0));
+    let TaskOrderDecision::Run(changes) = decision else { panic!("it is admitted") };
+    commit(ledger, changes);
+}
+
 fn presence(alive: bool) -> TaskExecutionState {
     if alive { TaskExecutionState::Running } else { TaskExecutionState::Absent }
 }
@@ -103,19 +114,12 @@ fn stale_task_orders_are_rejected() {
 #[test]
 fn duplicate_task_order_never_starts_task_twice() {
     let order = order(task(3, 1), (1, 5, 10));
+    let started = JournaledTaskState::Started { order: order.clone(), received: Moment(0), started: Moment(0) };
     let entries = [
-        (JournaledTaskState::Received { order: order.clone(), received: Moment(0) }, true, "already"),
-        (JournaledTaskState::Received { order: order.clone(), received: Moment(0) }, false, "observe"),
-        (
-            JournaledTaskState::Started { order: order.clone(), received: Moment(0), started: Moment(0) },
-            true,
-            "already",
-        ),
-        (
-            JournaledTaskState::Started { order: order.clone(), received: Moment(0), started: Moment(0) },
-            false,
-            "observe",
-        ),
+        (received(&order), true, "already"),
+        (received(&order), false, "observe"),
+        (started.clone(), true, "already"),
+        (started, false, "observe"),
         (JournaledTaskState::Finished { order: order.clone(), report: report() }, false, "repeat"),
         (JournaledTaskState::Forgotten { fence: order.fence }, false, "BTN-0434"),
     ];
@@ -129,12 +133,7 @@ fn duplicate_task_order_never_starts_task_twice() {
 #[test]
 fn highest_raft_index_recorded_for_a_run_never_decreases() {
     let mut ledger = ledger();
-    let TaskOrderDecision::Run(changes) =
-        admit(&ledger, "c1", &host(), &order(task(3, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
-    else {
-        panic!("it is admitted")
-    };
-    commit(&mut ledger, changes);
+    admit_and_commit(&mut ledger, &order(task(3, 1), (1, 5, 20)));
     assert_eq!(ledger.high_water_mark(&task(3, 1).run), 20);
     for (from, generation, term, good) in
         [("c1", 1, 5, true), ("c2", 1, 5, false), ("c1", 1, 4, false), ("c2", 0, 99, false), ("c2", 2, 1, true)]
@@ -186,8 +185,7 @@ fn tasks_queued_before_disaster_recovery_cannot_start_if_run_is_unknown() {
     other_group.run = "new-1".parse().expect("a run");
     let orders = [task(3, 1), task(4, 1), other_group].map(|task| order(task, (1, 5, 12)));
     for order in &orders {
-        let received = JournaledTaskState::Received { order: order.clone(), received: Moment(0) };
-        commit(&mut ledger, vec![JournalChange::Task(order.task.clone(), received)]);
+        commit(&mut ledger, vec![JournalChange::Task(order.task.clone(), received(order))]);
     }
     let begins =
         |ledger: &JournalContents| orders.each_ref().map(|order| may_begin(ledger, &order.task, order.fence).is_ok());
@@ -255,12 +253,7 @@ fn completed_task_is_rejected_when_resent_with_higher_raft_index() {
 #[test]
 fn accepting_task_from_newer_run_rejects_tasks_from_earlier_runs() {
     let mut ledger = ledger();
-    let TaskOrderDecision::Run(changes) =
-        admit(&ledger, "c1", &host(), &order(task(4, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
-    else {
-        panic!("it is admitted")
-    };
-    commit(&mut ledger, changes);
+    admit_and_commit(&mut ledger, &order(task(4, 1), (1, 5, 20)));
     assert_eq!(verdict(&ledger, "c1", &order(task(3, 9), (1, 5, 30)), false), "BTN-0433");
 }
 
@@ -270,12 +263,7 @@ fn new_task_does_not_cancel_queued_task_of_same_run() {
     let mut ledger = ledger();
     let (first, second) = (order(task(3, 1), (1, 5, 10)), order(task(3, 2), (1, 5, 12)));
     for order in [&first, &second] {
-        let TaskOrderDecision::Run(changes) =
-            admit(&ledger, "c1", &host(), order, TaskExecutionState::Absent, Moment(0))
-        else {
-            panic!("it is admitted")
-        };
-        commit(&mut ledger, changes);
+        admit_and_commit(&mut ledger, order);
     }
     assert_eq!(may_begin(&ledger, &first.task, first.fence), Ok(()));
     assert_eq!(
@@ -294,10 +282,7 @@ fn new_task_does_not_cancel_queued_task_of_same_run() {
 fn resent_task_order_updates_fencing_token() {
     let mut ledger = ledger();
     let first = order(task(3, 1), (1, 5, 10));
-    ledger.apply(JournalChange::Task(
-        first.task.clone(),
-        JournaledTaskState::Received { order: first.clone(), received: Moment(0) },
-    ));
+    ledger.apply(JournalChange::Task(first.task.clone(), received(&first)));
     commit(
         &mut ledger,
         vec![JournalChange::Mark(first.task.run.clone(), 12), JournalChange::Raised(first.task.run.clone(), 12)],
@@ -328,14 +313,8 @@ fn newer_task_waits_for_superseded_tasks_of_same_run() {
     let mut ledger = ledger();
     let (stale, good) = (order(task(3, 1), (1, 5, 10)), order(task(3, 2), (1, 5, 20)));
     let run = stale.task.run.clone();
-    ledger.apply(JournalChange::Task(
-        stale.task.clone(),
-        JournaledTaskState::Received { order: stale.clone(), received: Moment(0) },
-    ));
-    ledger.apply(JournalChange::Task(
-        good.task.clone(),
-        JournaledTaskState::Received { order: good.clone(), received: Moment(0) },
-    ));
+    ledger.apply(JournalChange::Task(stale.task.clone(), received(&stale)));
+    ledger.apply(JournalChange::Task(good.task.clone(), received(&good)));
     assert!(!waits_for_superseded(&ledger, &good.task, good.fence), "the run's fencing token is still at index 10");
     let changes = raise(&ledger, "c1", &run, FencingToken { index: 15, ..good.fence }).expect("raised");
     commit(&mut ledger, changes);
@@ -359,16 +338,8 @@ fn newer_task_waits_for_superseded_tasks_of_same_run() {
 fn task_waits_only_for_earlier_runs_of_same_group() {
     let mut ledger = ledger();
     let undo = order(task(3, 1), (1, 5, 10));
-    ledger.apply(JournalChange::Task(
-        undo.task.clone(),
-        JournaledTaskState::Received { order: undo.clone(), received: Moment(0) },
-    ));
-    let TaskOrderDecision::Run(changes) =
-        admit(&ledger, "c1", &host(), &order(task(4, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
-    else {
-        panic!("it is admitted")
-    };
-    commit(&mut ledger, changes);
+    ledger.apply(JournalChange::Task(undo.task.clone(), received(&undo)));
+    admit_and_commit(&mut ledger, &order(task(4, 1), (1, 5, 20)));
     assert_eq!(open_task_of_earlier_run(&ledger, &task(4, 1)), Some(&undo.task));
     assert_eq!(may_begin(&ledger, &undo.task, undo.fence).expect_err("the old task is fenced").code, "BTN-0433");
     let other = TaskId { run: "h-4".parse().expect("a run"), ..task(4, 1) };

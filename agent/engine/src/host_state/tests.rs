@@ -26,17 +26,9 @@ fn watched(exclusive: bool) -> AssignedComponent {
 
 fn assignment(part: HostRole, index: u64) -> RoleAssignment {
     RoleAssignment {
-        group: key().0,
-        epoch: Epoch(3),
-        index,
-        member: None,
-        part,
         lease: Some(Lease { lasts: LEASE_DURATION, stop_within: STOP_TIMEOUT }),
         components: vec![watched(true)],
-        forced: false,
-        fast_detection: None,
-        failsafe_standbys: Default::default(),
-        supervision: Default::default(),
+        ..crate::lease::tests::assignment(part, 3, index)
     }
 }
 

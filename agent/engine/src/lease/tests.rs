@@ -22,7 +22,7 @@ fn group() -> GroupName {
     "g".parse().expect("a name")
 }
 
-fn assignment(part: HostRole, epoch: u64, index: u64) -> RoleAssignment {
+pub(crate) fn assignment(part: HostRole, epoch: u64, index: u64) -> RoleAssignment {
     RoleAssignment {
         group: group(),
         epoch: Epoch(epoch),
