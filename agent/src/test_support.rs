@@ -38,26 +38,32 @@ pub fn exclusive_component() -> AssignedComponent {
     }
 }
 
-/// Returns the journal of a host in group `g`, which has a lease of 5 s. The leader is `c1`, in term 2.
-pub fn leased_journal(role: HostRole) -> JournalContents {
-    let lease = Some(Lease { lasts: TimeSpan(5_000), stop_within: TimeSpan(1_000) });
-    let group = "g".parse().expect("a name");
-    let assignment = RoleAssignment {
-        group,
+/// Returns an assignment in group `g`, which has a lease of 5 s.
+pub fn leased_assignment(role: HostRole) -> RoleAssignment {
+    RoleAssignment {
+        group: "g".parse().expect("a name"),
         epoch: Epoch(3),
         index: 10,
         member: None,
         part: role,
-        lease,
+        lease: Some(Lease { lasts: TimeSpan(5_000), stop_within: TimeSpan(1_000) }),
         components: vec![exclusive_component()],
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
         supervision: Default::default(),
-    };
+    }
+}
+
+/// Returns the journal of a host with these assignments. The leader is `c1`, in term 2.
+pub fn journal_with(list: Vec<RoleAssignment>) -> JournalContents {
     let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-    let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
+    let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list });
     JournalContents { leader, assigned, ..JournalContents::default() }
+}
+
+pub fn leased_journal(role: HostRole) -> JournalContents {
+    journal_with(vec![leased_assignment(role)])
 }
 
 /// A dummy server process for probes to find. Killed on drop.

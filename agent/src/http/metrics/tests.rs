@@ -2,18 +2,13 @@ use std::collections::BTreeMap;
 
 use baton_model::{
     assignment::{LeaseRenewalMessage, RoleAssignment},
-    fence::LeaderTerm,
-    group::Lease,
     ids::Epoch,
     outcome::TaskOutcome,
 };
 use baton_platform::clock::ManualClock;
 
 use super::*;
-use crate::{
-    ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
-    test_support::exclusive_component,
-};
+use crate::test_support::{journal_with, leased_assignment};
 
 #[path = "../../../../shared/web/tests/metrics/format.rs"]
 mod format;
@@ -26,24 +21,11 @@ fn render_metrics() -> String {
     clock.advance_ms(1_000);
     let assignment = |group: &str, part| RoleAssignment {
         group: group.parse().expect("a name"),
-        epoch: Epoch(3),
-        index: 10,
         member: Some("a".parse().expect("a name")),
-        part,
-        lease: Some(Lease { lasts: TimeSpan(5_000), stop_within: TimeSpan(1_000) }),
-        components: vec![exclusive_component()],
-        forced: false,
-        fast_detection: None,
-        failsafe_standbys: Default::default(),
-        supervision: Default::default(),
+        ..leased_assignment(part)
     };
     let list = vec![assignment("here", HostRole::Primary), assignment("there", HostRole::Standby)];
-    let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-    let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list });
-    let host_state = SharedHostState::new(
-        Arc::new(clock.clone()),
-        &JournalContents { leader, assigned, ..JournalContents::default() },
-    );
+    let host_state = SharedHostState::new(Arc::new(clock.clone()), &journal_with(list));
     let here: GroupName = "here".parse().expect("a name");
     host_state.tick();
     let renewal = LeaseRenewalMessage { group: here.clone(), epoch: Epoch(3), index: 10, lasts: TimeSpan(5_000) };

@@ -135,11 +135,7 @@ fn committed_role_assignment_survives_power_loss() {
     let mut journal = Journal::open_backend(disk.clone()).expect("a journal");
     for index in 1..=20 {
         journal.commit(vec![JournalChange::Assignments(Arc::new(assigned(index)))]).expect("committed");
-        let survived = disk.0.lock().expect("the lock is not poisoned").1.clone();
-        let after = SimulatedDisk(Arc::new(std::sync::Mutex::new((survived.clone(), survived))));
-        let found =
-            Journal::open_backend(after).expect("the journal opens after the power loss").ledger().assigned.clone();
-        assert_eq!(*found, assigned(index));
+        assert_eq!(*disk.contents_after_power_loss().assigned, assigned(index));
     }
 }
 
@@ -159,11 +155,7 @@ fn committed_changes_survive_journal_reopen() {
 #[test]
 fn buffered_changes_apply_immediately_and_persist_on_next_commit() {
     let disk = SimulatedDisk::default();
-    let survived = || {
-        let survived = disk.0.lock().expect("the lock is not poisoned").1.clone();
-        let after = SimulatedDisk(Arc::new(std::sync::Mutex::new((survived.clone(), survived))));
-        Journal::open_backend(after).expect("the journal opens after the power loss").ledger().clone()
-    };
+    let survived = || disk.contents_after_power_loss();
     let mut journal = Journal::open_backend(disk.clone()).expect("a journal");
     journal.commit(changes()).expect("committed");
     let before = journal.ledger().clone();
@@ -346,6 +338,14 @@ fn journal_format_matches_golden_file() {
 #[derive(Debug, Clone, Default)]
 struct SimulatedDisk(std::sync::Arc<std::sync::Mutex<(Vec<u8>, Vec<u8>)>>);
 
+impl SimulatedDisk {
+    fn contents_after_power_loss(&self) -> JournalContents {
+        let survived = self.0.lock().expect("the lock is not poisoned").1.clone();
+        let after = Self(Arc::new(std::sync::Mutex::new((survived.clone(), survived))));
+        Journal::open_backend(after).expect("the journal opens after the power loss").ledger().clone()
+    }
+}
+
 impl StorageBackend for SimulatedDisk {
     fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.0.lock().expect("the lock is not poisoned").0.len() as u64)
@@ -369,15 +369,4 @@ impl StorageBackend for SimulatedDisk {
         disk.0[offset as usize..offset as usize + data.len()].copy_from_slice(data);
         Ok(())
     }
-}
-
-#[test]
-fn power_loss_after_journal_commit_loses_nothing() {
-    let disk = SimulatedDisk::default();
-    let mut journal = Journal::open_backend(disk.clone()).expect("a journal");
-    journal.commit(changes()).expect("committed");
-    let before = journal.ledger().clone();
-    let survived = disk.0.lock().expect("the lock is not poisoned").1.clone();
-    let after = SimulatedDisk(std::sync::Arc::new(std::sync::Mutex::new((survived.clone(), survived))));
-    assert_eq!(*Journal::open_backend(after).expect("the journal opens after the power loss").ledger(), before);
 }

@@ -9,9 +9,7 @@ use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use baton_model::{
     assignment::{HostRole, RoleAssignment, StopAction},
-    fence::LeaderTerm,
     group::{ComponentProbe, FIRST_MESSAGE_TIMEOUT, Lease},
-    ids::Epoch,
     time::TimeSpan,
 };
 use baton_platform::clock::ManualClock;
@@ -22,11 +20,11 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess},
-    ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
+    ledger::StoredRoleAssignments,
     policy::Policy,
     secrets::SecretStore,
     system::{HostServiceEnvironment, HostSimulator},
-    test_support::{DummyServerProcess, exclusive_component},
+    test_support::{DummyServerProcess, exclusive_component, journal_with, leased_assignment},
 };
 
 mod refused;
@@ -83,26 +81,16 @@ impl MockComponent {
         };
         let key = ("g".parse().expect("a name"), watched.component.clone());
         let mut assignment = RoleAssignment {
-            group: "g".parse().expect("a name"),
-            epoch: Epoch(3),
-            index: 10,
-            member: None,
-            part,
             lease: Some(Lease { lasts: TimeSpan(5_000), stop_within: STOP_TIMEOUT }),
             components: vec![watched.clone()],
-            forced: false,
-            fast_detection: None,
-            failsafe_standbys: Default::default(),
-            supervision: Default::default(),
+            ..leased_assignment(part)
         };
         if self.state().is_replaced {
             assignment.supervision.replaced_only.insert(watched.component.clone());
         }
-        let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-        let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
+
         let clock = Arc::new(self.clock.clone());
-        let host_state =
-            SharedHostState::new(clock.clone(), &JournalContents { leader, assigned, ..JournalContents::default() });
+        let host_state = SharedHostState::new(clock.clone(), &journal_with(vec![assignment]));
         self.clock.advance_ms(FIRST_MESSAGE_TIMEOUT.0);
         let allowed = "services = ['*']\nprograms = ['/**']\npostgres = ['15/main']";
         let policy = Policy::parse(Path::new("policy"), allowed).expect("a policy");
@@ -159,6 +147,13 @@ impl HostSimulator for MockComponent {
     }
 }
 
+/// Runs the supervisor for as long as the result exists.
+fn spawn(supervisor: ComponentSupervisor, duty: ComponentSupervisorAction) -> watch::Sender<ComponentSupervisorInput> {
+    let (sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
+    tokio::spawn(supervisor.run(duties));
+    sender
+}
+
 fn healthy_probe_result() -> ProbeResult {
     ProbeResult::Healthy("postgres[7] runs".to_owned())
 }
@@ -172,8 +167,7 @@ async fn failed_component_is_probed_as_soon_as_a_task_ends() {
     let component = MockComponent::new(true, ProbeResult::Died("postgres[7] has exited".to_owned()));
     let (mut supervisor, host_state, _) = component.supervisor(HostRole::Primary, postgres());
     supervisor.watched.every = TimeSpan::from_secs(3600);
-    let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(ComponentSupervisorAction::Probe(10)));
-    tokio::spawn(supervisor.run(duties));
+    let _sender = spawn(supervisor, ComponentSupervisorAction::Probe(10));
     let health = || host_state.health_since(0).0[0].health;
     wait_for(|| health() == ComponentHealth::Failed).await;
 
@@ -270,8 +264,7 @@ async fn stop_of_replaced_primary_names_the_ways_out() {
 async fn inconclusive_probe_does_not_mark_host_fenced() {
     let component = MockComponent::new(false, healthy_probe_result());
     let (supervisor, host_state, duty) = component.supervisor(HostRole::Standby, postgres());
-    let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
-    tokio::spawn(supervisor.run(duties));
+    let _sender = spawn(supervisor, duty);
     let health = || host_state.health_since(0).0[0].health;
     wait_for(|| health() == ComponentHealth::Intruding).await;
     component.state().answer = Some(ProbeResult::Unknown("no bus".to_owned()));
@@ -287,8 +280,7 @@ async fn process_outside_stopped_systemd_unit_is_reported_but_not_killed() {
     let component = MockComponent::new(false, healthy_probe_result());
     let (supervisor, host_state, duty) =
         component.supervisor(HostRole::Standby, ComponentProbe::Process(foreign.selector.clone()));
-    let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
-    tokio::spawn(supervisor.run(duties));
+    let _sender = spawn(supervisor, duty);
     wait_for(|| !component.state().calls.is_empty()).await;
     component.clock.advance_ms(STOP_TIMEOUT.0);
     // Wait for two more stop attempts. If the supervisor were going to kill the process, it would do so between them.
@@ -319,8 +311,7 @@ async fn systemd_unit_needed_by_another_group_is_not_stopped() {
     let component = MockComponent::new(true, healthy_probe_result());
     let (supervisor, host_state, duty) = component.supervisor(HostRole::Standby, postgres());
     let own = assign_group_sharing_unit(&host_state);
-    let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
-    tokio::spawn(supervisor.run(duties));
+    let _sender = spawn(supervisor, duty);
     let seen = || {
         host_state
             .health_since(0)
@@ -344,8 +335,7 @@ async fn lease_expiry_stops_systemd_unit_shared_with_another_group() {
     let component = MockComponent::new(true, healthy_probe_result());
     let (supervisor, host_state, duty) = component.supervisor(HostRole::Primary, postgres());
     assign_group_sharing_unit(&host_state);
-    let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
-    tokio::spawn(supervisor.run(duties));
+    let _sender = spawn(supervisor, duty);
     wait_for(|| !component.state().calls.is_empty()).await;
 }
 
@@ -354,8 +344,7 @@ async fn lease_renewal_resets_graceful_stop_timeout() {
     let component = MockComponent::new(true, healthy_probe_result());
     component.state().stop_ends = false;
     let (supervisor, _, lease_expired) = component.supervisor(HostRole::Primary, postgres());
-    let (sender, duties) = watch::channel(ComponentSupervisorInput::new(lease_expired));
-    tokio::spawn(supervisor.run(duties));
+    let sender = spawn(supervisor, lease_expired);
     wait_for(|| component.state().calls == ["stop"]).await;
     // The lease is renewed, then expires again before the stop completes.
     for duty in [ComponentSupervisorAction::Probe(10), lease_expired] {
