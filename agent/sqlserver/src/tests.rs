@@ -24,7 +24,27 @@ mod stalled;
 
 const FORCE: &str = "FORCE_FAILOVER_ALLOW_DATA_LOSS";
 
+async fn start_wsfc() -> SqlServerFixture {
+    start_assuming(SqlServerBehaviorAssumptions::default()).await
+}
+
+async fn start_assuming(doubts: SqlServerBehaviorAssumptions) -> SqlServerFixture {
+    SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts)).await
+}
+
+async fn start_clusterless() -> SqlServerFixture {
+    SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::None)).await
+}
+
+/// The simulator needs assumptions wherever SQL Server's real behavior is unconfirmed.
+fn both_assumptions() -> [SqlServerBehaviorAssumptions; 2] {
+    [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()]
+}
+
 impl SqlServerFixture {
+    async fn outcome(&self, name: &str, target: &str, extra_params: Value, seconds: u64) -> String {
+        outcome_label(self.act(name, target, extra_params, seconds).await)
+    }
     fn bind_action(&self, name: &str, target: &str, extra_params: Value) -> Box<dyn HostAction> {
         action(name, self.params_for(target, extra_params))
     }
@@ -90,7 +110,7 @@ fn outcome_label(result: Result<ActionSuccess, ActionFailure>) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn availability_group_role_action_reports_all_replicas() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let servers = start_wsfc().await;
     let effect = servers.act("mssql.ag.role", "S1", json!({ "is": "primary" }), 30).await.expect("read");
     let data = &effect.data;
     assert_eq!((&data["primary"], &data["cluster_type"]), (&json!("S1"), &json!("WSFC")), "{data}");
@@ -98,7 +118,7 @@ async fn availability_group_role_action_reports_all_replicas() {
     assert_eq!(data["replicas"]["S2"]["databases"]["db1"]["synchronization_state"], json!("SYNCHRONIZED"));
     assert_eq!(data["replicas"]["S3"]["availability_mode"], json!("ASYNCHRONOUS_COMMIT"));
     assert_eq!(data["paused"], json!([]));
-    assert_eq!(outcome_label(servers.act("mssql.ag.role", "S2", json!({ "is": "primary" }), 30).await), "BTN-0647");
+    assert_eq!(servers.outcome("mssql.ag.role", "S2", json!({ "is": "primary" }), 30).await, "BTN-0647");
     let expect = json!({ "expect": "primary == 'S1' && size(paused) == 0 && replicas.S3.role == 'SECONDARY'" });
     assert!(servers.act("mssql.ag.role", "S2", expect, 30).await.is_ok());
     let mut lowercase =
@@ -135,7 +155,7 @@ async fn databases_are_found_without_view_any_database_permission() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn availability_group_status_includes_fields_for_data_loss_estimate() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let servers = start_wsfc().await;
     let data = servers.act("mssql.ag.sample", "S1", json!({}), 30).await.expect("taken").data;
     assert_eq!((&data["replica"], &data["role"]), (&json!("S1"), &json!("PRIMARY")));
     let rows = data["databases"].as_array().expect("rows");
@@ -181,7 +201,7 @@ async fn availability_group_status_includes_fields_for_data_loss_estimate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sample_names_stalled_replicas_that_block_log_truncation() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let servers = start_wsfc().await;
     let blocked = async |name| {
         servers.act("mssql.ag.sample", name, json!({}), 30).await.expect("taken").data["log_truncation_blocked"].take()
     };
@@ -201,7 +221,7 @@ async fn sample_names_stalled_replicas_that_block_log_truncation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn split_brain_blocks_all_availability_group_actions_except_status_sampling() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::None)).await;
+    let servers = start_clusterless().await;
     servers
         .control
         .change(|simulation| {
@@ -244,7 +264,7 @@ async fn split_brain_blocks_all_availability_group_actions_except_status_samplin
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_mode_becomes_manual_before_replica_switches_to_asynchronous_commit() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let servers = start_wsfc().await;
     servers
         .act_and_assert_idempotent(
             "mssql.ag.set_mode",
@@ -260,10 +280,7 @@ async fn failover_mode_becomes_manual_before_replica_switches_to_asynchronous_co
         .await;
     assert_eq!(effect.data["set"], json!(["FAILOVER_MODE = MANUAL", "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"]));
     assert_eq!(effect.data["primary"], json!("S1"));
-    assert_eq!(
-        outcome_label(servers.act("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await),
-        "BTN-0644"
-    );
+    assert_eq!(servers.outcome("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await, "BTN-0644");
     let unknown =
         servers.act("mssql.ag.set_mode", "S3", json!({ "replica": "S9", "availability": "synchronous" }), 30).await;
     assert_eq!(outcome_label(unknown), "BTN-0631");
@@ -284,14 +301,14 @@ async fn failover_mode_becomes_manual_before_replica_switches_to_asynchronous_co
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_movement_can_be_suspended_and_resumed() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let servers = start_wsfc().await;
     servers
         .act_and_assert_idempotent("mssql.ag.suspend", "S2", json!({ "databases": ["db1"] }), "SET HADR SUSPEND")
         .await;
     let role = servers.act("mssql.ag.role", "S1", json!({}), 30).await.expect("read");
     let paused = json!({ "replica": "S2", "database": "db1", "reason": "SUSPEND_FROM_USER", "diverged": false });
     assert_eq!(role.data["paused"], json!([paused]));
-    assert_eq!(outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0633");
+    assert_eq!(servers.outcome("mssql.ag.failover", "S2", json!({}), 30).await, "BTN-0633");
     assert_eq!(servers.statement_count("] FAILOVER"), 0);
     servers.inject_fault("S2", "SET HADR RESUME", StatementFaultKind::DropAfter);
     let nothing_paused = json!({ "expect": "size(paused) == 0", "wait": true });
@@ -322,8 +339,8 @@ async fn data_movement_can_be_suspended_and_resumed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn databases_leave_and_join_availability_group() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
-    assert_eq!(outcome_label(servers.act("mssql.ag.leave", "S1", json!({ "database": "db2" }), 30).await), "BTN-0648");
+    let servers = start_wsfc().await;
+    assert_eq!(servers.outcome("mssql.ag.leave", "S1", json!({ "database": "db2" }), 30).await, "BTN-0648");
     servers.act_and_assert_idempotent("mssql.ag.leave", "S3", json!({ "database": "db2" }), "SET HADR OFF").await;
     servers.inject_fault("S3", "SET HADR AVAILABILITY GROUP", StatementFaultKind::Refuse { number: 35250, text: None });
     servers
@@ -337,6 +354,6 @@ async fn databases_leave_and_join_availability_group() {
             database.last_full_backup = Some(database.end);
         })
         .expect("changed");
-    assert_eq!(outcome_label(servers.act("mssql.ag.join", "S3", json!({ "database": "db3" }), 30).await), "BTN-0648");
+    assert_eq!(servers.outcome("mssql.ag.join", "S3", json!({ "database": "db3" }), 30).await, "BTN-0648");
     servers.act_and_assert_idempotent("mssql.ag.add", "S2", json!({ "database": "db3" }), "ADD DATABASE").await;
 }

@@ -43,6 +43,12 @@ fn order(plan: &LogRestorePlan) -> Vec<(u128, u128)> {
     }
 }
 
+#[track_caller]
+fn expect_gap(plan: &LogRestorePlan) -> String {
+    let LogBackupChainStatus::Gap(gap) = &plan.verdict else { panic!("expected a gap: {:?}", plan.verdict) };
+    gap.to_string()
+}
+
 fn skip_reasons(plan: &LogRestorePlan) -> Vec<String> {
     plan.skipped.iter().map(|left| format!("{}: {}", left.place, left.why)).collect()
 }
@@ -61,10 +67,8 @@ fn log_backups_are_ordered_by_lsn_not_file_name() {
 #[test]
 fn log_chain_gap_error_reports_adjacent_files_and_lsns() {
     let files = sets([log("first.trn", 10, 20), log("third.trn", 30, 40)]);
-    let LogBackupChainStatus::Gap(gap) = plan_log_restore(&restored_to(10), &files, None).verdict else {
-        panic!("a gap")
-    };
-    assert_eq!(gap.to_string(), "after first.trn (to LSN 20) a log backup is missing before third.trn (from LSN 30)");
+    let gap = expect_gap(&plan_log_restore(&restored_to(10), &files, None));
+    assert_eq!(gap, "after first.trn (to LSN 20) a log backup is missing before third.trn (from LSN 30)");
 }
 
 #[test]
@@ -72,8 +76,7 @@ fn log_chain_gap_lists_unreadable_files() {
     let mut files = sets([log("late.trn", 30, 40)]);
     files.push(BackupFileContents::Unreadable { file: "half.wrk".to_owned(), reason: "still being copied".to_owned() });
     let plan = plan_log_restore(&restored_to(10), &files, None);
-    let LogBackupChainStatus::Gap(gap) = &plan.verdict else { panic!("a gap") };
-    let text = gap.to_string();
+    let text = expect_gap(&plan);
     assert!(text.starts_with("after the last applied LSN 10,") && text.ends_with("half.wrk"), "{text}");
     assert_eq!(skip_reasons(&plan), ["half.wrk: still being copied"]);
 }
@@ -85,11 +88,7 @@ fn log_backup_overlapping_full_backup_continues_chain() {
     let files = sets([log("within", 5, 15), log("beyond", 15, 30), log("after", 30, 40)]);
     let plan = plan_log_restore(&restored_to(20), &files, None);
     assert_eq!((order(&plan), plan.applied_before), (vec![(15, 30), (30, 40)], 1));
-    let LogBackupChainStatus::Gap(_) =
-        super::plan_log_restore(&restored_to(20), &sets([log("after", 30, 40)]), None).verdict
-    else {
-        panic!("expected a gap")
-    };
+    expect_gap(&plan_log_restore(&restored_to(20), &sets([log("after", 30, 40)]), None));
 }
 
 #[test]
@@ -99,11 +98,8 @@ fn log_chain_ending_before_target_lsn_is_reported_as_gap() {
         plan_log_restore(&restored_to(10), &files, Some(SqlServerLsn(20))).verdict,
         LogBackupChainStatus::Apply(_)
     ));
-    let LogBackupChainStatus::Gap(gap) = plan_log_restore(&restored_to(10), &files, Some(SqlServerLsn(21))).verdict
-    else {
-        panic!("expected a gap")
-    };
-    assert_eq!(gap.to_string(), "after a (to LSN 20) a log backup is missing; the chain must reach LSN 21");
+    let gap = expect_gap(&plan_log_restore(&restored_to(10), &files, Some(SqlServerLsn(21))));
+    assert_eq!(gap, "after a (to LSN 20) a log backup is missing; the chain must reach LSN 21");
     let reached = plan_log_restore(&restored_to(20), &files, Some(SqlServerLsn(20)));
     assert_eq!((reached.verdict, reached.applied_before), (LogBackupChainStatus::UpToDate, 1));
 }
@@ -160,9 +156,7 @@ fn log_backup_ending_in_current_recovery_fork_continues_chain() {
     let after = DatabaseRestorePosition { fork: Some("s".to_owned()), ..restored_to(20) };
     assert_eq!(order(&plan_log_restore(&after, &sets([spanning]), None)), [(10, 30)]);
     // A log backup from the abandoned recovery fork does not continue the chain, so the plan reports a gap.
-    let LogBackupChainStatus::Gap(_) = plan_log_restore(&after, &sets([log("left", 10, 40)]), None).verdict else {
-        panic!("expected a gap")
-    };
+    expect_gap(&plan_log_restore(&after, &sets([log("left", 10, 40)]), None));
 }
 
 #[test]
@@ -177,11 +171,8 @@ fn log_backup_from_other_recovery_fork_is_reported_as_gap() {
         order(&plan_log_restore(&restored_to(10), &sets([spanning, forked("b", 20, 30)]), None)),
         [(10, 20), (20, 30)]
     );
-    let LogBackupChainStatus::Gap(gap) = plan_log_restore(&restored_to(20), &sets([forked("b", 20, 30)]), None).verdict
-    else {
-        panic!("expected a gap")
-    };
-    assert!(gap.to_string().contains("another recovery fork: b (LSN 20 to 30) begins in fork s"), "{gap}");
+    let gap = expect_gap(&plan_log_restore(&restored_to(20), &sets([forked("b", 20, 30)]), None));
+    assert!(gap.contains("another recovery fork: b (LSN 20 to 30) begins in fork s"), "{gap}");
 }
 
 #[test]

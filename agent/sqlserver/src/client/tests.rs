@@ -166,7 +166,11 @@ impl TestSqlServerInstance {
     }
 
     async fn open() -> Self {
-        Self::start(ScriptedLoginBehavior::Open, ServerEncryptionMode::None, None).await
+        Self::without_tls(ScriptedLoginBehavior::Open).await
+    }
+
+    async fn without_tls(login_behavior: ScriptedLoginBehavior) -> Self {
+        Self::start(login_behavior, ServerEncryptionMode::None, None).await
     }
 
     fn target(&self) -> SqlServerConnectionTarget {
@@ -202,32 +206,24 @@ async fn open_error(target: &SqlServerConnectionTarget) -> SqlServerError {
 
 #[tokio::test]
 async fn login_error_reports_first_server_error_number() {
-    let instance = TestSqlServerInstance::start(
-        ScriptedLoginBehavior::Refuses(18456, "Login failed for user 'baton'."),
-        ServerEncryptionMode::None,
-        None,
-    )
-    .await;
+    let instance =
+        TestSqlServerInstance::without_tls(ScriptedLoginBehavior::Refuses(18456, "Login failed for user 'baton'."))
+            .await;
     let error = open_error(&instance.target()).await;
     assert!(matches!(&error, SqlServerError::Login { server_error, .. } if server_error.number == 18456), "{error}");
     for part in ["SQL7 at 127.0.0.1", "login baton", "18456"] {
         assert!(error.to_string().contains(part), "{part:?} in {error}");
     }
     assert!(!format!("{error:?} {:?}", instance.target()).contains("Geheim"), "no password in what is shown");
-    let closed = TestSqlServerInstance::start(
-        ScriptedLoginBehavior::Refuses(4060, "Cannot open database \"POM\"."),
-        ServerEncryptionMode::None,
-        None,
-    )
-    .await;
+    let closed =
+        TestSqlServerInstance::without_tls(ScriptedLoginBehavior::Refuses(4060, "Cannot open database \"POM\".")).await;
     let error = open_error(&closed.target()).await;
     assert_eq!(error.number(), Some(4060), "the reason, not the 18456 that follows it: {error}");
 }
 
 #[tokio::test]
 async fn listener_redirect_is_not_followed() {
-    let instance =
-        TestSqlServerInstance::start(ScriptedLoginBehavior::Routes("SQL9"), ServerEncryptionMode::None, None).await;
+    let instance = TestSqlServerInstance::without_tls(ScriptedLoginBehavior::Routes("SQL9")).await;
     let error = open_error(&instance.target()).await;
     assert!(matches!(&error, SqlServerError::Routed { to, .. } if to == "SQL9:1433"), "{error}");
 }

@@ -17,10 +17,20 @@ struct AvailabilityGroupFixture {
     target: &'static str,
 }
 
+fn wsfc() -> AvailabilityGroupFixture {
+    let cluster = AvailabilityGroupClusterType::Wsfc;
+    AvailabilityGroupFixture { cluster, unreachable: Vec::new(), change: Vec::new(), target: "S2" }
+}
+
+fn pacemaker() -> AvailabilityGroupFixture {
+    wsfc().cluster(AvailabilityGroupClusterType::External)
+}
+
+fn clusterless() -> AvailabilityGroupFixture {
+    wsfc().cluster(AvailabilityGroupClusterType::None)
+}
+
 impl AvailabilityGroupFixture {
-    fn new() -> Self {
-        Self { cluster: AvailabilityGroupClusterType::Wsfc, unreachable: Vec::new(), change: Vec::new(), target: "S2" }
-    }
     fn cluster(mut self, cluster: AvailabilityGroupClusterType) -> Self {
         self.cluster = cluster;
         self
@@ -221,84 +231,44 @@ fn planned_failover_is_allowed_only_without_data_loss() {
         replica.modes.get_mut("S1").expect("S1").availability = Some(ReplicaAvailabilityMode::Asynchronous);
     };
     let table: Vec<(&str, AvailabilityGroupFixture, &str)> = vec![
-        ("all is well", AvailabilityGroupFixture::new(), "ready S1>S2"),
-        (
-            "Pacemaker's",
-            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::External),
-            "refused BTN-0641",
-        ),
-        ("only we cannot reach the primary", AvailabilityGroupFixture::new().unreachable("S1"), "ready ->S2"),
-        (
-            "Pacemaker's is dead",
-            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::External).without_primary(),
-            "refused BTN-0641",
-        ),
-        (
-            "Pacemaker has moved it",
-            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::External).target("S1"),
-            "there",
-        ),
-        (
-            "cluster type none",
-            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None),
-            "ready S1>S2",
-        ),
-        (
-            "cluster type none without its primary",
-            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None).without_primary(),
-            "refused BTN-0634",
-        ),
-        ("the primary itself", AvailabilityGroupFixture::new().target("S1"), "there"),
-        (
-            "cluster type none and primary already",
-            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None).target("S1"),
-            "there",
-        ),
-        ("an asynchronous target", AvailabilityGroupFixture::new().target("S3"), "not BTN-0633"),
-        ("an asynchronous primary", AvailabilityGroupFixture::new().with("S1", asynchronous), "not BTN-0633"),
-        ("a suspended copy", AvailabilityGroupFixture::new().with("S2", suspend("SUSPEND_FROM_USER")), "not BTN-0633"),
-        ("the primary reports lag", AvailabilityGroupFixture::new().with("S1", report_behind), "behind BTN-0633"),
-        ("its session is new", AvailabilityGroupFixture::new().with("S2", new_session), "behind BTN-0633"),
-        ("the cluster has not heard of it yet", AvailabilityGroupFixture::new().with("S1", stale), "behind BTN-0633"),
-        ("suspect", AvailabilityGroupFixture::new().with("S2", suspect), "not BTN-0633"),
-        ("its instance has just started", AvailabilityGroupFixture::new().with("S2", started), "behind BTN-0633"),
-        (
-            "only the primary reports the suspension",
-            AvailabilityGroupFixture::new().with("S1", reported_suspended),
-            "not BTN-0633",
-        ),
+        ("all is well", wsfc(), "ready S1>S2"),
+        ("Pacemaker's", pacemaker(), "refused BTN-0641"),
+        ("only we cannot reach the primary", wsfc().unreachable("S1"), "ready ->S2"),
+        ("Pacemaker's is dead", pacemaker().without_primary(), "refused BTN-0641"),
+        ("Pacemaker has moved it", pacemaker().target("S1"), "there"),
+        ("cluster type none", clusterless(), "ready S1>S2"),
+        ("cluster type none without its primary", clusterless().without_primary(), "refused BTN-0634"),
+        ("the primary itself", wsfc().target("S1"), "there"),
+        ("cluster type none and primary already", clusterless().target("S1"), "there"),
+        ("an asynchronous target", wsfc().target("S3"), "not BTN-0633"),
+        ("an asynchronous primary", wsfc().with("S1", asynchronous), "not BTN-0633"),
+        ("a suspended copy", wsfc().with("S2", suspend("SUSPEND_FROM_USER")), "not BTN-0633"),
+        ("the primary reports lag", wsfc().with("S1", report_behind), "behind BTN-0633"),
+        ("its session is new", wsfc().with("S2", new_session), "behind BTN-0633"),
+        ("the cluster has not heard of it yet", wsfc().with("S1", stale), "behind BTN-0633"),
+        ("suspect", wsfc().with("S2", suspect), "not BTN-0633"),
+        ("its instance has just started", wsfc().with("S2", started), "behind BTN-0633"),
+        ("only the primary reports the suspension", wsfc().with("S1", reported_suspended), "not BTN-0633"),
         (
             "lagging, with an asynchronous primary",
-            AvailabilityGroupFixture::new().with("S1", report_behind).with("S1", asynchronous),
+            wsfc().with("S1", report_behind).with("S1", asynchronous),
             "not BTN-0633",
         ),
         (
             "behind, and another copy is suspended",
-            AvailabilityGroupFixture::new().with("S1", report_behind).with("S2", suspend("SUSPEND_FROM_USER")),
+            wsfc().with("S1", report_behind).with("S2", suspend("SUSPEND_FROM_USER")),
             "not BTN-0633",
         ),
-        (
-            "a copy that has not joined",
-            AvailabilityGroupFixture::new().with("S2", |replica| replica.copies.clear()),
-            "not BTN-0633",
-        ),
-        ("a group without databases", AvailabilityGroupFixture::new().with_all(clear_databases), "not BTN-0617"),
-        ("database names are hidden", AvailabilityGroupFixture::new().with_all(hide_database_names), "not BTN-0631"),
-        ("two primaries", AvailabilityGroupFixture::new().with("S2", promote), "refused BTN-0630"),
-        ("two other primaries", AvailabilityGroupFixture::new().with("S3", promote), "refused BTN-0630"),
-        ("a dead primary, ready copies", AvailabilityGroupFixture::new().without_primary(), "ready ->S2"),
-        (
-            "a dead primary, stale copies",
-            AvailabilityGroupFixture::new().without_primary().with("S2", stale),
-            "not BTN-0633",
-        ),
-        ("unreachable target", AvailabilityGroupFixture::new().unreachable("S2"), "refused BTN-0601"),
-        ("under way", AvailabilityGroupFixture::new().with("S1", demote).with("S2", pending), "between"),
-        (
-            "databases still recovering",
-            AvailabilityGroupFixture::new().with("S1", demote).with("S2", recovering),
-            "between",
-        ),
+        ("a copy that has not joined", wsfc().with("S2", |replica| replica.copies.clear()), "not BTN-0633"),
+        ("a group without databases", wsfc().with_all(clear_databases), "not BTN-0617"),
+        ("database names are hidden", wsfc().with_all(hide_database_names), "not BTN-0631"),
+        ("two primaries", wsfc().with("S2", promote), "refused BTN-0630"),
+        ("two other primaries", wsfc().with("S3", promote), "refused BTN-0630"),
+        ("a dead primary, ready copies", wsfc().without_primary(), "ready ->S2"),
+        ("a dead primary, stale copies", wsfc().without_primary().with("S2", stale), "not BTN-0633"),
+        ("unreachable target", wsfc().unreachable("S2"), "refused BTN-0601"),
+        ("under way", wsfc().with("S1", demote).with("S2", pending), "between"),
+        ("databases still recovering", wsfc().with("S1", demote).with("S2", recovering), "between"),
     ];
     for (name, fixture, expected) in table {
         assert_eq!(decision_label(decide_planned_failover(&fixture.state())), expected, "{name}");
@@ -314,90 +284,46 @@ fn forced_failover_is_refused_when_unnecessary_or_unsafe() {
     let pending = |replica: &mut AvailabilityReplicaState| replica.copies[0].state = Some("RECOVERY_PENDING");
     let follow = |replica: &mut AvailabilityReplicaState| replica.connected = Some(true);
     let leave = |replica: &mut AvailabilityReplicaState| replica.copies.retain(|copy| copy.database != "db2");
-    let unreachable = AvailabilityGroupFixture::new().unreachable("S1");
+    let unreachable = wsfc().unreachable("S1");
     let table: Vec<(&str, AvailabilityGroupFixture, &str)> = vec![
-        ("a planned one works", AvailabilityGroupFixture::new(), "refused BTN-0638"),
-        ("the primary answers, the target lags", AvailabilityGroupFixture::new().target("S3"), "refused BTN-0639"),
-        (
-            "the primary answers, cluster type none",
-            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None),
-            "refused BTN-0639",
-        ),
+        ("a planned one works", wsfc(), "refused BTN-0638"),
+        ("the primary answers, the target lags", wsfc().target("S3"), "refused BTN-0639"),
+        ("the primary answers, cluster type none", clusterless(), "refused BTN-0639"),
         ("only we cannot reach the primary, synchronized", unreachable, "not BTN-0638"),
-        (
-            "only we cannot reach the primary, lagging",
-            AvailabilityGroupFixture::new().unreachable("S1").target("S3"),
-            "not BTN-0639",
-        ),
+        ("only we cannot reach the primary, lagging", wsfc().unreachable("S1").target("S3"), "not BTN-0639"),
         (
             "only we cannot reach it, none",
-            AvailabilityGroupFixture::new().unreachable("S1").cluster(AvailabilityGroupClusterType::None),
+            wsfc().unreachable("S1").cluster(AvailabilityGroupClusterType::None),
             "not BTN-0639",
         ),
-        ("a dead primary", AvailabilityGroupFixture::new().without_primary(), "ready ->S2"),
-        (
-            "a dead primary, asynchronous target",
-            AvailabilityGroupFixture::new().without_primary().target("S3"),
-            "ready ->S3",
-        ),
-        (
-            "a dead primary, none",
-            AvailabilityGroupFixture::new().without_primary().cluster(AvailabilityGroupClusterType::None),
-            "ready ->S2",
-        ),
-        (
-            "a primary that another one still follows",
-            AvailabilityGroupFixture::new().without_primary().with("S3", follow),
-            "not BTN-0639",
-        ),
-        (
-            "the same, lagging",
-            AvailabilityGroupFixture::new().without_primary().target("S3").with("S2", follow),
-            "not BTN-0639",
-        ),
+        ("a dead primary", wsfc().without_primary(), "ready ->S2"),
+        ("a dead primary, asynchronous target", wsfc().without_primary().target("S3"), "ready ->S3"),
+        ("a dead primary, none", wsfc().without_primary().cluster(AvailabilityGroupClusterType::None), "ready ->S2"),
+        ("a primary that another one still follows", wsfc().without_primary().with("S3", follow), "not BTN-0639"),
+        ("the same, lagging", wsfc().without_primary().target("S3").with("S2", follow), "not BTN-0639"),
         (
             "initializing",
-            AvailabilityGroupFixture::new()
-                .without_primary()
-                .with("S2", broken(DatabaseSynchronizationState::Initializing)),
+            wsfc().without_primary().with("S2", broken(DatabaseSynchronizationState::Initializing)),
             "refused BTN-0640",
         ),
         (
             "reverting",
-            AvailabilityGroupFixture::new()
-                .without_primary()
-                .with("S2", broken(DatabaseSynchronizationState::Reverting)),
+            wsfc().without_primary().with("S2", broken(DatabaseSynchronizationState::Reverting)),
             "refused BTN-0640",
         ),
-        ("suspect", AvailabilityGroupFixture::new().without_primary().with("S2", suspect), "refused BTN-0640"),
-        ("one database not joined", AvailabilityGroupFixture::new().without_primary().with("S2", leave), "ready ->S2"),
-        (
-            "primary without that database",
-            AvailabilityGroupFixture::new().unreachable("S1").with("S2", leave).with("S2", promote),
-            "there",
-        ),
-        (
-            "no database joined",
-            AvailabilityGroupFixture::new().without_primary().with("S2", |one| one.copies.clear()),
-            "refused BTN-0649",
-        ),
-        (
-            "never opened since it started",
-            AvailabilityGroupFixture::new().without_primary().with("S2", pending),
-            "ready ->S2",
-        ),
-        ("two primaries", AvailabilityGroupFixture::new().with("S3", promote), "refused BTN-0630"),
+        ("suspect", wsfc().without_primary().with("S2", suspect), "refused BTN-0640"),
+        ("one database not joined", wsfc().without_primary().with("S2", leave), "ready ->S2"),
+        ("primary without that database", wsfc().unreachable("S1").with("S2", leave).with("S2", promote), "there"),
+        ("no database joined", wsfc().without_primary().with("S2", |one| one.copies.clear()), "refused BTN-0649"),
+        ("never opened since it started", wsfc().without_primary().with("S2", pending), "ready ->S2"),
+        ("two primaries", wsfc().with("S3", promote), "refused BTN-0630"),
         (
             "a dead primary, Pacemaker's",
-            AvailabilityGroupFixture::new().without_primary().cluster(AvailabilityGroupClusterType::External),
+            wsfc().without_primary().cluster(AvailabilityGroupClusterType::External),
             "refused BTN-0641",
         ),
-        ("primary already", AvailabilityGroupFixture::new().unreachable("S1").with("S2", promote), "there"),
-        (
-            "another one took over",
-            AvailabilityGroupFixture::new().unreachable("S1").with("S3", promote),
-            "refused BTN-0639",
-        ),
+        ("primary already", wsfc().unreachable("S1").with("S2", promote), "there"),
+        ("another one took over", wsfc().unreachable("S1").with("S3", promote), "refused BTN-0639"),
     ];
     for (name, fixture, expected) in table {
         assert_eq!(decision_label(decide_forced_failover(&fixture.state())), expected, "{name}");
@@ -409,18 +335,17 @@ fn cluster_type_none_demotes_primary_only_if_target_is_synchronized() {
     let lagging = |replica: &mut AvailabilityReplicaState| {
         replica.copies[0].synchronization = Some(DatabaseSynchronizationState::Synchronizing)
     };
-    let none = || AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None);
     let table: Vec<(&str, AvailabilityGroupFixture, Option<&str>)> = vec![
-        ("synchronized", none(), Some("S1")),
-        ("behind", none().with("S2", lagging), None),
-        ("asynchronous", none().target("S3"), None),
-        ("without databases", none().with_all(clear_databases), None),
-        ("the primary itself", none().target("S1"), None),
-        ("a dead primary", none().without_primary(), None),
-        ("a primary that only we cannot ask", none().unreachable("S1"), None),
-        ("two primaries", none().with("S3", promote), None),
-        ("a cluster's", AvailabilityGroupFixture::new(), None),
-        ("Pacemaker's", AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::External), None),
+        ("synchronized", clusterless(), Some("S1")),
+        ("behind", clusterless().with("S2", lagging), None),
+        ("asynchronous", clusterless().target("S3"), None),
+        ("without databases", clusterless().with_all(clear_databases), None),
+        ("the primary itself", clusterless().target("S1"), None),
+        ("a dead primary", clusterless().without_primary(), None),
+        ("a primary that only we cannot ask", clusterless().unreachable("S1"), None),
+        ("two primaries", clusterless().with("S3", promote), None),
+        ("a cluster's", wsfc(), None),
+        ("Pacemaker's", pacemaker(), None),
     ];
     for (name, fixture, expected) in table {
         assert_eq!(demotable_primary(&fixture.state()).map(|old| old.name.as_str()), expected, "{name}");
@@ -439,19 +364,11 @@ fn commits_block_when_too_few_secondaries_are_synchronized() {
             .for_each(|copy| copy.synchronization = Some(DatabaseSynchronizationState::NotSynchronizing));
     };
     let table: Vec<(&str, AvailabilityGroupFixture, Option<i64>)> = vec![
-        ("none required", AvailabilityGroupFixture::new().with("S1", alone), None),
-        ("one required, one synchronized", AvailabilityGroupFixture::new().with("S1", wait_for(1)), None),
-        ("two required, one synchronized", AvailabilityGroupFixture::new().with("S1", wait_for(2)), Some(2)),
-        (
-            "one required, none synchronized",
-            AvailabilityGroupFixture::new().with("S1", wait_for(1)).with("S1", alone),
-            Some(1),
-        ),
-        (
-            "before 2017",
-            AvailabilityGroupFixture::new().with("S1", |replica| replica.required_secondaries = None).with("S1", alone),
-            None,
-        ),
+        ("none required", wsfc().with("S1", alone), None),
+        ("one required, one synchronized", wsfc().with("S1", wait_for(1)), None),
+        ("two required, one synchronized", wsfc().with("S1", wait_for(2)), Some(2)),
+        ("one required, none synchronized", wsfc().with("S1", wait_for(1)).with("S1", alone), Some(1)),
+        ("before 2017", wsfc().with("S1", |replica| replica.required_secondaries = None).with("S1", alone), None),
     ];
     for (name, fixture, expected) in table {
         assert_eq!(fixture.state().primary().and_then(blocking_requirement), expected, "{name}");
@@ -489,27 +406,19 @@ fn failover_completes_only_when_reachable_replicas_agree() {
         promote(replica);
         replica.operation = Some(ReplicaOperationalState::Pending);
     };
-    let swapped = || AvailabilityGroupFixture::new().with("S1", demote).with("S2", promote);
+    let swapped = || wsfc().with("S1", demote).with("S2", promote);
     let table: Vec<(&str, AvailabilityGroupFixture, &str)> = vec![
-        ("as before", AvailabilityGroupFixture::new(), "untouched"),
-        ("the old one is going", AvailabilityGroupFixture::new().with("S1", resolving), "coming"),
-        ("nobody is primary any more", AvailabilityGroupFixture::new().with("S1", demote), "coming"),
-        ("both, for a moment", AvailabilityGroupFixture::new().with("S2", promote), "coming"),
-        ("not open yet", AvailabilityGroupFixture::new().with("S1", demote).with("S2", opening), "coming"),
+        ("as before", wsfc(), "untouched"),
+        ("the old one is going", wsfc().with("S1", resolving), "coming"),
+        ("nobody is primary any more", wsfc().with("S1", demote), "coming"),
+        ("both, for a moment", wsfc().with("S2", promote), "coming"),
+        ("not open yet", wsfc().with("S1", demote).with("S2", opening), "coming"),
         ("done", swapped(), "there"),
-        (
-            "done, and the old one is gone",
-            AvailabilityGroupFixture::new().unreachable("S1").with("S2", promote),
-            "there",
-        ),
-        (
-            "done, and the old one is resolving",
-            AvailabilityGroupFixture::new().with("S1", resolving).with("S2", promote),
-            "coming",
-        ),
+        ("done, and the old one is gone", wsfc().unreachable("S1").with("S2", promote), "there"),
+        ("done, and the old one is resolving", wsfc().with("S1", resolving).with("S2", promote), "coming"),
         ("a third one says so too", swapped().with("S3", promote), "coming"),
-        ("the target cannot be asked", AvailabilityGroupFixture::new().unreachable("S2"), "coming"),
-        ("the old one is gone, nothing came", AvailabilityGroupFixture::new().unreachable("S1"), "untouched"),
+        ("the target cannot be asked", wsfc().unreachable("S2"), "coming"),
+        ("the old one is gone, nothing came", wsfc().unreachable("S1"), "untouched"),
     ];
     for (name, fixture, expected) in table {
         let label = match state_after_statement(&fixture.state(), "S2", Some("S1")) {
@@ -523,7 +432,7 @@ fn failover_completes_only_when_reachable_replicas_agree() {
 
 #[test]
 fn split_brain_error_reports_both_primaries() {
-    let state = AvailabilityGroupFixture::new().with("S2", promote).state();
+    let state = wsfc().with("S2", promote).state();
     let fault = check_no_split_brain(&state).expect_err("two primaries");
     assert!(fault.message.contains("S1") && fault.message.contains("S2"), "{fault}");
     for code in [
@@ -535,7 +444,7 @@ fn split_brain_error_reports_both_primaries() {
     ] {
         assert_eq!(code, "BTN-0630");
     }
-    assert_eq!(check_no_split_brain(&AvailabilityGroupFixture::new().state()), Ok(()));
+    assert_eq!(check_no_split_brain(&wsfc().state()), Ok(()));
 }
 
 #[test]
@@ -550,40 +459,25 @@ fn synchronization_wait_fails_fast_when_replica_cannot_catch_up() {
     let unready =
         |replica: &mut AvailabilityReplicaState| replica.memberships.iter_mut().for_each(|one| one.ready = Some(false));
     let table: Vec<(&str, AvailabilityGroupFixture, bool, &str)> = vec![
-        ("synchronized", AvailabilityGroupFixture::new(), true, "holds"),
-        ("synchronizing is enough", AvailabilityGroupFixture::new().target("S3"), false, "holds"),
-        ("asynchronous never is", AvailabilityGroupFixture::new().target("S3"), true, "never"),
-        ("the primary itself", AvailabilityGroupFixture::new().target("S1"), true, "holds"),
-        ("behind", AvailabilityGroupFixture::new().with("S1", behind), true, "waits Some(4000) Some(100)"),
-        (
-            "behind, by the copy's own word",
-            AvailabilityGroupFixture::new().with("S2", behind),
-            true,
-            "waits Some(0) Some(0)",
-        ),
-        (
-            "not ready by the cluster's store",
-            AvailabilityGroupFixture::new().with("S1", unready),
-            true,
-            "waits None None",
-        ),
-        ("suspended", AvailabilityGroupFixture::new().with("S2", suspend("SUSPEND_FROM_USER")), false, "never"),
-        ("no primary", AvailabilityGroupFixture::new().without_primary(), true, "waits None None"),
+        ("synchronized", wsfc(), true, "holds"),
+        ("synchronizing is enough", wsfc().target("S3"), false, "holds"),
+        ("asynchronous never is", wsfc().target("S3"), true, "never"),
+        ("the primary itself", wsfc().target("S1"), true, "holds"),
+        ("behind", wsfc().with("S1", behind), true, "waits Some(4000) Some(100)"),
+        ("behind, by the copy's own word", wsfc().with("S2", behind), true, "waits Some(0) Some(0)"),
+        ("not ready by the cluster's store", wsfc().with("S1", unready), true, "waits None None"),
+        ("suspended", wsfc().with("S2", suspend("SUSPEND_FROM_USER")), false, "never"),
+        ("no primary", wsfc().without_primary(), true, "waits None None"),
         (
             "not joined on the primary",
-            AvailabilityGroupFixture::new().with("S1", |replica| {
+            wsfc().with("S1", |replica| {
                 replica.copies.clear();
                 replica.memberships.iter_mut().for_each(|membership| membership.joined = Some(false));
             }),
             false,
             "never",
         ),
-        (
-            "not joined",
-            AvailabilityGroupFixture::new().with("S2", |replica| replica.copies.clear()),
-            true,
-            "waits None None",
-        ),
+        ("not joined", wsfc().with("S2", |replica| replica.copies.clear()), true, "waits None None"),
     ];
     for (name, fixture, strict, expected) in table {
         let label = match check_synchronization(&fixture.state(), strict).expect("one primary") {
@@ -605,7 +499,7 @@ fn large_redo_queue_is_reported_before_failover() {
         let queue = move |replica: &mut AvailabilityReplicaState| {
             replica.copies.iter_mut().for_each(|copy| copy.redo_queue_kb = Some(kb));
         };
-        match check_synchronization(&AvailabilityGroupFixture::new().with("S2", queue).state(), true) {
+        match check_synchronization(&wsfc().with("S2", queue).state(), true) {
             Ok(ReplicaSynchronizationProgress::Reached(note)) => note,
             other => panic!("{other:?}"),
         }
@@ -617,9 +511,7 @@ fn large_redo_queue_is_reported_before_failover() {
 #[test]
 fn synchronization_check_fails_when_databases_are_missing_or_hidden() {
     let code = |change: fn(&mut AvailabilityReplicaState)| {
-        check_synchronization(&AvailabilityGroupFixture::new().with_all(change).state(), true)
-            .expect_err("not known")
-            .code
+        check_synchronization(&wsfc().with_all(change).state(), true).expect_err("not known").code
     };
     assert_eq!([code(clear_databases), code(hide_database_names)], ["BTN-0617", "BTN-0631"]);
 }
@@ -637,8 +529,8 @@ fn resuming_secondary_discards_its_log_past_the_primary_recovery_lsn() {
         assert_eq!(paused[0].database, "db2");
         paused[0].discarded.clone()
     };
-    let partner = || AvailabilityGroupFixture::new().with("S2", suspend("SUSPEND_FROM_PARTNER"));
-    let user = || AvailabilityGroupFixture::new().with("S2", suspend("SUSPEND_FROM_USER"));
+    let partner = || wsfc().with("S2", suspend("SUSPEND_FROM_PARTNER"));
+    let user = || wsfc().with("S2", suspend("SUSPEND_FROM_USER"));
     assert_eq!(one(partner().with("S1", recovered(150))), LogDiscardedOnResume::Log { above: 150, until: 200 });
     assert_eq!(one(partner().with("S1", recovered(200))), LogDiscardedOnResume::Nothing);
     assert!(matches!(one(partner()), LogDiscardedOnResume::Unknown(_)), "the primary gave no recovery point");
@@ -648,7 +540,7 @@ fn resuming_secondary_discards_its_log_past_the_primary_recovery_lsn() {
         "its log may be the primary's own"
     );
     assert!(matches!(one(partner().unreachable("S1")), LogDiscardedOnResume::Unknown(_)), "no primary to compare with");
-    assert_eq!(suspended_databases(&AvailabilityGroupFixture::new().state(), &[]).expect("none").len(), 0);
+    assert_eq!(suspended_databases(&wsfc().state(), &[]).expect("none").len(), 0);
     assert_eq!(suspended_databases(&partner().state(), &["db1".to_owned()]).expect("none of these").len(), 0);
     assert_eq!(suspended_databases(&partner().state(), &["dbX".to_owned()]).expect_err("unknown").code, "BTN-0642");
 }
@@ -660,11 +552,7 @@ fn suspended_database_list_merges_primary_and_secondary_reports() {
             copy.suspended = Some(true);
         }
     };
-    let state = AvailabilityGroupFixture::new()
-        .with("S2", suspend("SUSPEND_FROM_USER"))
-        .with("S1", reported)
-        .unreachable("S3")
-        .state();
+    let state = wsfc().with("S2", suspend("SUSPEND_FROM_USER")).with("S1", reported).unreachable("S3").state();
     let names: Vec<(String, String)> =
         state.suspended().into_iter().map(|(replica, database, _)| (replica, database)).collect();
     assert_eq!(names, [("S2".to_owned(), "db2".to_owned()), ("S3".to_owned(), "db1".to_owned())]);

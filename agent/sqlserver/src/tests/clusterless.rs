@@ -17,10 +17,6 @@ const SEQUENCE: [(&str, &str); 7] = [
     ("S1", "SET HADR RESUME"),
 ];
 
-async fn start() -> SqlServerFixture {
-    SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::None)).await
-}
-
 fn is_suspended(simulation: &SimulationState, instance: &str, database: &str) -> bool {
     let copy = simulation.copy(instance, "ag1", database).and_then(|copy| copy.hadr.as_ref());
     copy.expect("a joined copy").suspended.is_some()
@@ -61,7 +57,7 @@ impl SqlServerFixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clusterless_failover_follows_documented_sequence_and_returns() {
-    let servers = start().await;
+    let servers = start_clusterless().await;
     let effect = servers.act_and_assert_idempotent(FAILOVER, "S2", json!({}), FORCE).await;
     assert_eq!((&effect.data["from"], &effect.data["paused"]), (&json!("S1"), &json!([])), "{effect:?}");
     servers.assert_settled("S2", "there");
@@ -73,7 +69,7 @@ async fn clusterless_failover_follows_documented_sequence_and_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clusterless_failover_keeps_administrators_setting_and_suspension() {
-    let servers = start().await;
+    let servers = start_clusterless().await;
     servers.control.change(|simulation| forced::set_required_secondaries(simulation, 1)).expect("set");
     servers.act("mssql.ag.suspend", "S3", json!({ "databases": ["db2"] }), 30).await.expect("suspended");
     servers.act(FAILOVER, "S2", json!({}), 60).await.expect("moved");
@@ -85,7 +81,7 @@ async fn clusterless_failover_keeps_administrators_setting_and_suspension() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clusterless_failover_sends_nothing_if_data_could_be_lost() {
-    let servers = start().await;
+    let servers = start_clusterless().await;
     assert_eq!(outcome_label(servers.act(FAILOVER, "S3", json!({}), 30).await), "BTN-0633");
     servers.kill("S1");
     assert_eq!(outcome_label(servers.act(FAILOVER, "S2", json!({}), 30).await), "BTN-0634");
@@ -95,7 +91,7 @@ async fn clusterless_failover_sends_nothing_if_data_could_be_lost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_statement_returns_role_to_old_primary() {
     let each = [SEQUENCE[1], SEQUENCE[3]].map(|(instance, statement)| async move {
-        let servers = start().await;
+        let servers = start_clusterless().await;
         servers.inject_fault(instance, statement, StatementFaultKind::Refuse { number: 15151, text: None });
         assert_eq!(outcome_label(servers.act(FAILOVER, "S2", json!({}), 60).await), "BTN-0653", "{statement}");
         servers.assert_settled("S1", statement);
@@ -105,7 +101,7 @@ async fn refused_statement_returns_role_to_old_primary() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clusterless_failover_warns_about_old_primary_that_was_not_demoted() {
-    let servers = start().await;
+    let servers = start_clusterless().await;
     servers.inject_fault("S1", SEQUENCE[5].1, StatementFaultKind::DieBefore);
     let summary = servers.act(FAILOVER, "S2", json!({}), 60).await.expect("moved").summary;
     assert!(summary.contains("cannot reach S1") && summary.contains(SEQUENCE[5].1), "{summary}");
@@ -117,7 +113,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn interrupted_clusterless_failover_is_finished_by_retry() {
         for (instance, statement) in SEQUENCE {
-            let servers = start().await;
+            let servers = start_clusterless().await;
             servers.interrupt_at(instance, statement).await;
             let observation = servers.observe(FAILOVER, "S2", json!({})).await;
             assert!(observation.starts_with("differs"), "{statement}: {observation}");
@@ -132,7 +128,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn interrupted_clusterless_failover_is_reverted_by_undo() {
         for (instance, statement) in SEQUENCE {
-            let servers = start().await;
+            let servers = start_clusterless().await;
             servers.interrupt_at(instance, statement).await;
             // The undo of the shipped runbooks.
             for (name, params) in [
@@ -151,7 +147,7 @@ mod long {
     async fn interrupted_clusterless_failover_survives_instance_restart() {
         for (instance, statement) in &SEQUENCE[..5] {
             for kind in [StatementFaultKind::DieBefore, StatementFaultKind::DieAfter] {
-                let (servers, case) = (start().await, format!("{instance} {statement} {kind:?}"));
+                let (servers, case) = (start_clusterless().await, format!("{instance} {statement} {kind:?}"));
                 servers.inject_fault(instance, statement, kind);
                 let (result, ()) =
                     tokio::join!(servers.act(FAILOVER, "S2", json!({}), 90), servers.restart_after_exit(instance));

@@ -7,7 +7,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn planned_failover_swaps_roles_and_is_idempotent() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let servers = start_wsfc().await;
     let observation = servers.observe("mssql.ag.failover", "S2", json!({})).await;
     assert!(observation.contains("fail over from S1 to S2"), "{observation}");
     let effect = servers.act("mssql.ag.failover", "S2", json!({}), 60).await.expect("moved");
@@ -30,7 +30,7 @@ async fn planned_failover_swaps_roles_and_is_idempotent() {
 /// resynchronized.
 #[tokio::test(flavor = "multi_thread")]
 async fn immediate_failback_waits_for_old_primary_to_catch_up() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let servers = start_wsfc().await;
     let quick = servers.control.world().expect("read the simulation state").options.synchronize_ms;
     servers.control.change(|simulation| simulation.options.synchronize_ms = 3_600_000).expect("set");
     servers.act("mssql.ag.failover", "S2", json!({}), 60).await.expect("moved");
@@ -51,14 +51,12 @@ async fn immediate_failback_waits_for_old_primary_to_catch_up() {
 /// Runs a planned failover to S2 with one injected fault. Returns the result and the role of S2.
 async fn failover_with_fault(
     fault_kind: StatementFaultKind,
-    statement: &str,
     doubts: SqlServerBehaviorAssumptions,
 ) -> (String, ReplicaRole) {
-    let servers =
-        SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts)).await;
+    let servers = start_assuming(doubts).await;
     let dies = matches!(fault_kind, StatementFaultKind::DieBefore | StatementFaultKind::DieAfter);
-    servers.inject_fault("S2", statement, fault_kind);
-    let acting = async { outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 45).await) };
+    servers.inject_fault("S2", "] FAILOVER", fault_kind);
+    let acting = servers.outcome("mssql.ag.failover", "S2", json!({}), 45);
     let reviving = async {
         if dies {
             servers.restart_after_exit("S2").await;
@@ -75,7 +73,7 @@ async fn failover_with_fault(
 async fn assert_failover_survives(faults: Vec<(StatementFaultKind, SqlServerBehaviorAssumptions)>) {
     let each = faults.into_iter().map(|(fault_kind, doubts)| async move {
         let label = format!("{fault_kind:?}");
-        let (result, role) = failover_with_fault(fault_kind, "] FAILOVER", doubts).await;
+        let (result, role) = failover_with_fault(fault_kind, doubts).await;
         assert!(result.starts_with("done"), "{label}: {result}");
         assert_eq!(role, ReplicaRole::Primary, "{label}");
     });
@@ -92,47 +90,29 @@ fn opposite(fault_kind: StatementFaultKind) -> (StatementFaultKind, SqlServerBeh
     (fault_kind, SqlServerBehaviorAssumptions::opposite())
 }
 
-fn error(number: i32) -> (i32, Option<String>) {
-    (number, None)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_succeeds_if_statement_takes_effect_but_returns_error() {
-    let after = |number| {
-        let (number, text) = error(number);
-        StatementFaultKind::FailAfterEffect { number, text }
-    };
+    let after = |number| StatementFaultKind::FailAfterEffect { number, text: None };
     let faults = [usual(after(41131)), usual(after(41149)), opposite(after(41131)), opposite(after(41149))];
     assert_failover_survives(faults.into()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_retries_after_transient_error() {
-    let refuse = |number| {
-        let (number, text) = error(number);
-        StatementFaultKind::Refuse { number, text }
-    };
+    let refuse = |number| StatementFaultKind::Refuse { number, text: None };
     assert_failover_survives([41131, 41104, 41190].map(|number| usual(refuse(number))).into()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_succeeds_despite_connection_loss_during_statement() {
-    assert_failover_survives(vec![
-        usual(StatementFaultKind::DropBefore),
-        usual(StatementFaultKind::DropAfter),
-        opposite(StatementFaultKind::DropAfter),
-    ])
-    .await;
+    use StatementFaultKind::{DropAfter, DropBefore};
+    assert_failover_survives(vec![usual(DropBefore), usual(DropAfter), opposite(DropAfter)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_succeeds_despite_instance_crash_during_statement() {
-    assert_failover_survives(vec![
-        usual(StatementFaultKind::DieBefore),
-        usual(StatementFaultKind::DieAfter),
-        opposite(StatementFaultKind::DieAfter),
-    ])
-    .await;
+    use StatementFaultKind::{DieAfter, DieBefore};
+    assert_failover_survives(vec![usual(DieBefore), usual(DieAfter), opposite(DieAfter)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,7 +132,6 @@ async fn permanent_failover_error_leaves_roles_unchanged() {
     {
         let (result, role) = failover_with_fault(
             StatementFaultKind::Refuse { number, text: None },
-            "] FAILOVER",
             SqlServerBehaviorAssumptions::default(),
         )
         .await;
@@ -162,12 +141,10 @@ async fn permanent_failover_error_leaves_roles_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_completes_when_primary_dies_midway() {
-    for doubts in [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()] {
-        let servers =
-            SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts))
-                .await;
+    for doubts in both_assumptions() {
+        let servers = start_assuming(doubts).await;
         servers.inject_fault("S2", "] FAILOVER", StatementFaultKind::Delay { ms: 800 });
-        let acting = async { outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 45).await) };
+        let acting = servers.outcome("mssql.ag.failover", "S2", json!({}), 45);
         let killing = async {
             while servers.statement_count("] FAILOVER") == 0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -186,7 +163,7 @@ async fn failover_action_waits_for_pacemaker_failover_without_sending_sql() {
     servers.control.change(|simulation| simulation.manage("ag1")).expect("managed");
     let observation = servers.observe("mssql.ag.failover", "S2", json!({})).await;
     assert!(observation.contains("BTN-0641") && observation.contains("pcs resource move"), "{observation}");
-    assert_eq!(outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0641");
+    assert_eq!(servers.outcome("mssql.ag.failover", "S2", json!({}), 30).await, "BTN-0641");
     servers.control.change(|simulation| simulation.move_primary("ag1", "S2")).expect("moved");
     // Wait until the simulated Pacemaker starts the failover that was requested above, as a runbook would request it.
     // The action then only has to wait for that failover to finish.
@@ -203,11 +180,7 @@ async fn failover_action_waits_for_pacemaker_failover_without_sending_sql() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn planned_failover_reports_suspended_databases_on_old_primary() {
-    let servers = SqlServerFixture::start(
-        SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)
-            .doubts(SqlServerBehaviorAssumptions::opposite()),
-    )
-    .await;
+    let servers = start_assuming(SqlServerBehaviorAssumptions::opposite()).await;
     let effect = servers.act("mssql.ag.failover", "S2", json!({}), 60).await.expect("moved");
     let paused = effect.data["paused"].as_array().expect("a list").clone();
     assert!(paused.iter().any(|one| one["replica"] == "S1" && one["database"] == "db1"), "{effect:?}");
@@ -218,11 +191,9 @@ async fn planned_failover_reports_suspended_databases_on_old_primary() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_agent_resumes_failover_in_progress() {
-    for doubts in [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()] {
-        let servers =
-            SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts))
-                .await;
-        let dying = async { outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 45).await) };
+    for doubts in both_assumptions() {
+        let servers = start_assuming(doubts).await;
+        let dying = servers.outcome("mssql.ag.failover", "S2", json!({}), 45);
         let sent = async {
             while servers.statement_count("] FAILOVER") == 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -238,7 +209,7 @@ async fn restarted_agent_resumes_failover_in_progress() {
         assert!(action.repeatable() && action.repeatable_without_check());
         let observation = servers.observe("mssql.ag.failover", "S2", json!({})).await;
         assert!(!observation.starts_with("fault"), "{observation}");
-        let result = outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 45).await);
+        let result = servers.outcome("mssql.ag.failover", "S2", json!({}), 45).await;
         assert!(result.starts_with("done"), "{result}");
         assert_eq!((servers.role("S2"), servers.statement_count(FORCE)), (ReplicaRole::Primary, 0));
         assert!(servers.statement_count("] FAILOVER") <= 2, "sent {} times", servers.statement_count("] FAILOVER"));
@@ -249,11 +220,10 @@ async fn restarted_agent_resumes_failover_in_progress() {
 async fn unresponsive_replica_does_not_block_failover() {
     use baton_sqlserver::world::fault::ClientConnectionMode;
     let each = ["S3", "S1"].map(|unresponsive| async move {
-        let mut servers =
-            SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+        let mut servers = start_wsfc().await;
         servers.connect_timeout = "2s";
         servers.control.set_clients(unresponsive, ClientConnectionMode::Silent).expect("set");
-        let result = outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 60).await);
+        let result = servers.outcome("mssql.ag.failover", "S2", json!({}), 60).await;
         assert!(
             result.starts_with("done") && result.contains(&format!("{unresponsive} unreachable")),
             "{unresponsive}: {result}"
@@ -265,38 +235,35 @@ async fn unresponsive_replica_does_not_block_failover() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn planned_failover_fails_without_cluster_quorum() {
-    let each =
-        [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()].map(|doubts| async move {
-            let servers =
-                SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts))
-                    .await;
-            servers.control.set_quorum_lost(true).expect("set");
-            servers
-                .wait_until("no replica is primary", |simulation| !simulation.groups["ag1"].replicas["S1"].is_primary())
-                .await;
-            let failed = servers.act("mssql.ag.failover", "S2", json!({}), 8).await;
-            assert!(failed.is_err(), "{failed:?}");
-            assert_eq!(
-                (
-                    servers.role("S1") == ReplicaRole::Primary || servers.role("S2") == ReplicaRole::Primary,
-                    servers.statement_count(FORCE)
-                ),
-                (false, 0)
-            );
-            servers.control.set_quorum_lost(false).expect("set");
-            servers.wait_until_healthy().await;
-        });
+    let each = both_assumptions().map(|doubts| async move {
+        let servers = start_assuming(doubts).await;
+        servers.control.set_quorum_lost(true).expect("set");
+        servers
+            .wait_until("no replica is primary", |simulation| !simulation.groups["ag1"].replicas["S1"].is_primary())
+            .await;
+        let failed = servers.act("mssql.ag.failover", "S2", json!({}), 8).await;
+        assert!(failed.is_err(), "{failed:?}");
+        assert_eq!(
+            (
+                servers.role("S1") == ReplicaRole::Primary || servers.role("S2") == ReplicaRole::Primary,
+                servers.statement_count(FORCE)
+            ),
+            (false, 0)
+        );
+        servers.control.set_quorum_lost(false).expect("set");
+        servers.wait_until_healthy().await;
+    });
     join_all(each).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn disconnected_replica_is_not_promoted_while_primary_is_up() {
-    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let servers = start_wsfc().await;
     servers.control.cut_link("S1", "S2").expect("cut");
     servers
         .wait_until("S2 is not ready", |simulation| !simulation.groups["ag1"].replicas["S1"].known.all_ready("S2"))
         .await;
-    assert_eq!(outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 3).await), "BTN-0633");
+    assert_eq!(servers.outcome("mssql.ag.failover", "S2", json!({}), 3).await, "BTN-0633");
     let forced = servers.act("mssql.ag.force_failover", "S2", json!({ "accept_data_loss": true }), 30).await;
     assert_eq!(outcome_label(forced), "BTN-0639", "S1 answers as primary");
     assert_eq!((servers.statement_count("] FAILOVER"), servers.statement_count(FORCE)), (0, 0));

@@ -4,10 +4,6 @@
 use super::*;
 use crate::clusterless::plan::{ClusterlessFailover, FailoverStage, NextStep};
 
-fn group() -> AvailabilityGroupFixture {
-    AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None)
-}
-
 fn failover_of(fixture: &AvailabilityGroupFixture, stage: FailoverStage) -> ClusterlessFailover {
     let state = fixture.state();
     ClusterlessFailover { stage, ..ClusterlessFailover::new(&state, state.primary().expect("a primary"), "S2") }
@@ -19,7 +15,7 @@ fn offline() -> AvailabilityGroupFixture {
     let disconnect = |replica: &mut AvailabilityReplicaState| {
         (replica.connected, replica.required_secondaries) = (Some(false), Some(1));
     };
-    group().with_all(disconnect).with("S1", take_offline).with("S3", take_offline)
+    clusterless().with_all(disconnect).with("S1", take_offline).with("S3", take_offline)
 }
 
 fn label(step: NextStep) -> String {
@@ -37,12 +33,12 @@ fn label(step: NextStep) -> String {
 fn target_is_promoted_only_while_no_commit_can_be_missing() {
     use FailoverStage::{Offline, Preparing, Promoting, Verified};
     let lowered = |replica: &mut AvailabilityReplicaState| replica.required_secondaries = Some(0);
-    let raised = || group().with_all(|replica| replica.required_secondaries = Some(1));
+    let raised = || clusterless().with_all(|replica| replica.required_secondaries = Some(1));
     let behind = |replica: &mut AvailabilityReplicaState| {
         replica.copies[0].synchronization = Some(DatabaseSynchronizationState::Synchronizing);
     };
     for (name, fixture, stage, expected) in [
-        ("the setting comes first", group(), Preparing, "wait S1 RequireSecondaries(1)"),
+        ("the setting comes first", clusterless(), Preparing, "wait S1 RequireSecondaries(1)"),
         ("synchronized afterwards", raised(), Preparing, "save Verified"),
         ("behind afterwards", raised().with("S2", behind), Preparing, "wait"),
         ("suspended afterwards", raised().with("S2", suspend("SUSPEND_FROM_USER")), Preparing, "impossible"),
@@ -55,7 +51,7 @@ fn target_is_promoted_only_while_no_commit_can_be_missing() {
         ("the setting was lowered", offline().with("S1", lowered), Promoting, "save Preparing"),
         ("another replica is primary", offline().with("S3", promote), Promoting, "impossible"),
     ] {
-        assert_eq!(label(failover_of(&group(), stage).next_step(&fixture.state())), expected, "{name}");
+        assert_eq!(label(failover_of(&clusterless(), stage).next_step(&fixture.state())), expected, "{name}");
     }
 }
 
@@ -72,7 +68,7 @@ fn failover_is_reverted_only_if_target_was_never_primary() {
         ("the target was primary", offline(), Promoted, false),
         ("the source is unreachable", offline().unreachable("S1"), Offline, false),
     ] {
-        assert_eq!(failover_of(&group(), stage).reverted(&fixture.state()).is_some(), expected, "{name}");
+        assert_eq!(failover_of(&clusterless(), stage).reverted(&fixture.state()).is_some(), expected, "{name}");
     }
 }
 
@@ -84,7 +80,7 @@ fn reloaded(failover: &ClusterlessFailover) -> ClusterlessFailover {
 #[test]
 fn interrupted_failover_is_reverted_only_if_target_confirms_its_role() {
     let restarting = |replica: &mut AvailabilityReplicaState| replica.role = AvailabilityReplicaRole::Resolving;
-    let failover = failover_of(&group(), FailoverStage::Offline);
+    let failover = failover_of(&clusterless(), FailoverStage::Offline);
     let revert = failover.reverted(&offline().state()).expect("the target is a secondary");
     assert_eq!(label(revert.next_step(&offline().unreachable("S2").state())), "wait S1 Promote");
     assert_eq!(label(reloaded(&revert).next_step(&offline().state())), "wait S1 Promote");
@@ -97,7 +93,7 @@ fn interrupted_failover_is_reverted_only_if_target_confirms_its_role() {
 
 #[test]
 fn commits_require_every_synchronous_secondary_during_failover() {
-    let all_synchronous = group().with_all(|replica| {
+    let all_synchronous = clusterless().with_all(|replica| {
         replica.modes.values_mut().for_each(|modes| modes.availability = Some(ReplicaAvailabilityMode::Synchronous));
     });
     assert_eq!(failover_of(&all_synchronous, FailoverStage::Preparing).required, 2);
@@ -106,7 +102,7 @@ fn commits_require_every_synchronous_secondary_during_failover() {
 #[test]
 fn copies_are_not_resumed_after_promotion_outside_baton() {
     let state = offline().with("S2", promote).state();
-    let step = failover_of(&group(), FailoverStage::Preparing).next_step(&state);
+    let step = failover_of(&clusterless(), FailoverStage::Preparing).next_step(&state);
     assert!(matches!(&step, NextStep::Save(next) if next.replicating.is_empty()), "{step:?}");
 }
 
