@@ -100,7 +100,7 @@ async fn sql_exec_runs_one_transaction_with_bound_parameters() {
                 { "sql": "UPDATE appliance SET capabilities = capabilities | 192 WHERE name = $1", "params": [name], "rows": 1 } ],
             "unless": { "sql": "SELECT capabilities & 192 = 192 FROM appliance WHERE name = $1", "params": ["B"] } })
     };
-    a.client("fdb").await.execute("UPDATE appliance SET capabilities = 255 WHERE name = 'A'", &[]).await.expect("set");
+    a.execute("fdb", "UPDATE appliance SET capabilities = 255 WHERE name = 'A'").await;
     fixture.assert_fails_with("sql.exec", grant("nobody'; DROP TABLE session; --"), "BTN-0720").await;
     let query = |expect: &str, wait: bool| {
         json!({ "connection": connection, "sql": "SELECT name, capabilities, now() AS at, 1.50::numeric AS n, ARRAY[1,2] AS list, NULL::text AS none FROM appliance ORDER BY name",
@@ -173,9 +173,9 @@ mod long {
         for database in DATABASES {
             let sql = "INSERT INTO session (note) SELECT 'late ' || n FROM generate_series(1, 500) n;
                    INSERT INTO keyless VALUES ('x'), (NULL); UPDATE appliance SET capabilities = 7 WHERE name = 'B'";
-            a.client(database).await.batch_execute(sql).await.expect("written");
+            a.execute(database, sql).await;
         }
-        b.client("fdb").await.batch_execute("INSERT INTO keyless VALUES ('only on B')").await.expect("written");
+        b.execute("fdb", "INSERT INTO keyless VALUES ('only on B')").await;
         fixture.assert_changes("slony.drop", json!({ "server": b.server() })).await;
         let copied = fixture.assert_changes("slony.copy", copy.clone()).await;
         let saved = copied.data["fdb"]["saved_to"].as_str().expect("the replaced tables are saved");
@@ -195,14 +195,14 @@ mod long {
                 .await
                 .expect("B takes writes, with a free key");
         }
-        a.client("fdb").await.batch_execute("SELECT lo_from_bytea(5000, 'the only difference')").await.expect("made");
+        a.execute("fdb", "SELECT lo_from_bytea(5000, 'the only difference')").await;
         let observed = format!("{:?}", fixture.observe("slony.copy", copy.clone()).await);
         assert!(observed.contains("large objects are missing"), "{observed}");
         // The checksum query uses `t` as its table alias. Create a table with a column that is also named `t`, and make the
         // servers differ only in the other column. The checksum must cover the whole row and detect the difference.
         for (appliance, note) in [(a, "of A"), (b, "of B")] {
             let sql = format!("CREATE TABLE odd (t text, note text); INSERT INTO odd VALUES ('same', '{note}')");
-            appliance.client(DATABASES[0]).await.batch_execute(&sql).await.expect("made");
+            appliance.execute(DATABASES[0], &sql).await;
         }
         let observed = format!("{:?}", fixture.observe("slony.copy", copy.clone()).await);
         assert!(
@@ -260,7 +260,7 @@ mod long {
         fixture.stop_slons(a).await;
         let evidence = fixture.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
         let sql = "INSERT INTO keyless SELECT repeat('x', 1 << 20) FROM generate_series(1, 70)";
-        a.client("fdb").await.batch_execute(sql).await.expect("written");
+        a.execute("fdb", sql).await;
         let lost = fixture
             .act("slony.lost_rows", json!({ "server": a.server(), "evidence": evidence }))
             .await
@@ -363,13 +363,7 @@ mod long {
         // Advance the sequences by more values than the old origin can allocate during this test, even on a slow machine.
         let advance = json!({ "server": b.server(), "by": 1_000_000 });
         fixture.assert_changes("slony.advance_sequences", advance.clone()).await;
-        let last = b
-            .client("fdb")
-            .await
-            .query_one("SELECT last_value FROM session_id_seq", &[])
-            .await
-            .expect("a row")
-            .get::<_, i64>(0);
+        let last: i64 = b.query_value("fdb", "SELECT last_value FROM session_id_seq").await;
         let only_fdb = json!({ "fdb": evidence["fdb"] });
         fixture
             .assert_fails_with("slony.drop", json!({ "server": b.server(), "evidence": only_fdb }), "BTN-0748")
@@ -378,42 +372,24 @@ mod long {
         assert_eq!(state["fdb"]["role"], "subscriber", "nothing was dropped");
         fixture.assert_changes("slony.drop", json!({ "server": b.server(), "evidence": evidence })).await;
         fixture.assert_unchanged("slony.advance_sequences", advance).await;
-        let after = b
-            .client("fdb")
-            .await
-            .query_one("SELECT last_value FROM session_id_seq", &[])
-            .await
-            .expect("a row")
-            .get::<_, i64>(0);
+        let after: i64 = b.query_value("fdb", "SELECT last_value FROM session_id_seq").await;
         assert_eq!(last, after, "moved once");
 
         fixture.assert_fails_with("slony.init", json!({ "origin": b.server(), "primary": "A" }), "BTN-0740").await;
-        let baton = async || {
-            let row = b.client("fdb").await.query_one("SELECT to_regnamespace('baton') IS NOT NULL", &[]).await;
-            row.expect("a row").get::<_, bool>(0)
-        };
+        let baton = async || b.query_value::<bool>("fdb", "SELECT to_regnamespace('baton') IS NOT NULL").await;
         assert!(baton().await, "Baton's schema records the sequence advance");
         fixture.assert_changes("slony.init", json!({ "origin": b.server(), "primary": "B" })).await;
         assert!(!baton().await, "Baton's schema is gone after re-initialization");
         fixture.act("slony.origin", json!({ "server": b.server(), "local_id": 1 })).await.expect("B is node 1");
         fixture.act("slony.verify", json!({ "origin": b.server() })).await.expect("the origin's side is proven");
         for database in DATABASES {
-            b.client(database)
-                .await
-                .execute("INSERT INTO session (note) VALUES ('on B')", &[])
-                .await
-                .expect("B takes writes");
+            b.execute(database, "INSERT INTO session (note) VALUES ('on B')").await;
         }
 
         // The old origin restarts with its slon daemons, and wrongly accepts a write.
         a.start();
-        let late = a
-            .client("fdb")
-            .await
-            .query_one("INSERT INTO session (note) VALUES ('late') RETURNING id", &[])
-            .await
-            .expect("A takes it");
-        acknowledged_per_database[0].insert(late.get(0));
+        let late = a.query_value("fdb", "INSERT INTO session (note) VALUES ('late') RETURNING id").await;
+        acknowledged_per_database[0].insert(late);
         let lost = json!({ "server": a.server(), "evidence": evidence });
         fixture.assert_fails_with("slony.lost_rows", lost.clone(), "BTN-0782").await;
         fixture.stop_slons(a).await;
@@ -485,7 +461,7 @@ mod long {
         // Replay the lost rows on the new origin. Their original primary keys must still be free.
         for (database, acknowledged) in DATABASES.iter().zip(&acknowledged_per_database) {
             let sql = fixture.task_file(&format!("lost-rows-{database}.sql"));
-            b.client(database).await.batch_execute(&sql).await.expect("the file is valid, and every key is free");
+            b.execute(database, &sql).await;
             assert!(acknowledged.is_subset(&ids(b, database).await), "nothing is lost any more");
         }
     }
@@ -500,11 +476,7 @@ mod long {
         // A stopped slon daemon is detected before anything is locked.
         fixture.stop_slons(b).await;
         fixture.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
-        a.client("fdb")
-            .await
-            .execute("INSERT INTO session (note) VALUES ('still')", &[])
-            .await
-            .expect("A still takes writes");
+        a.execute("fdb", "INSERT INTO session (note) VALUES ('still')").await;
         fixture.start_slons(b).await;
 
         let stop = Arc::new(AtomicBool::new(false));

@@ -14,7 +14,7 @@ use baton_agent_actions::bind;
 use baton_agent_host::{
     action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
     policy::Policy,
-    secrets::{Secret, SecretProvider},
+    secrets::SecretStore,
 };
 use baton_model::{
     action::Action,
@@ -22,7 +22,7 @@ use baton_model::{
 };
 use baton_test_kit::{poll::block_until, postgresql::PostgresDataDirectory};
 use serde_json::{Value, json};
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::{Client, NoTls, types::FromSqlOwned};
 use tokio_util::sync::CancellationToken;
 
 pub const PASSWORD: &str = "it's: a\\secret";
@@ -40,15 +40,6 @@ pub struct SlonyFixture {
     pub a: SlonyTestServer,
     pub b: SlonyTestServer,
     pub home: tempfile::TempDir,
-}
-
-struct EmptySecretProvider;
-
-#[async_trait::async_trait]
-impl SecretProvider for EmptySecretProvider {
-    async fn secret(&self, name: &str) -> Result<Secret, Fault> {
-        Err(Fault::new("BTN-0000", format!("no secret {name}"), ""))
-    }
 }
 
 impl SlonyTestServer {
@@ -142,6 +133,14 @@ impl SlonyTestServer {
         client
     }
 
+    pub async fn execute(&self, database: &str, sql: &str) {
+        self.client(database).await.batch_execute(sql).await.expect(sql);
+    }
+
+    pub async fn query_value<T: FromSqlOwned>(&self, database: &str, sql: &str) -> T {
+        self.client(database).await.query_one(sql, &[]).await.expect(sql).get(0)
+    }
+
     pub fn slon_pids(&self) -> Vec<i32> {
         processes(|arguments| {
             arguments.first().is_some_and(|name| name.ends_with("slon"))
@@ -221,7 +220,7 @@ impl SlonyFixture {
             directory: Some(directory),
             run_directory: Some(self.home.path().join("runs/g/1")),
             policy: Arc::new(policy),
-            secrets: Arc::new(EmptySecretProvider),
+            secrets: Arc::new(SecretStore::default()),
             host: Default::default(),
             timeout,
             cancel,
@@ -325,7 +324,7 @@ fn pids() -> Vec<i32> {
         .collect()
 }
 
-fn children(parent: i32) -> Vec<i32> {
+pub fn children(parent: i32) -> Vec<i32> {
     pids().into_iter().filter(|pid| stat(*pid).is_some_and(|(_, of)| of == parent)).collect()
 }
 

@@ -80,56 +80,39 @@ mod long {
             );
             tokio::spawn(async move { action.act(&context).await })
         };
-        let locked = async || {
-            let row = a
-                .client("fdb")
-                .await
-                .query_one("SELECT set_locked IS NOT NULL FROM _slony.sl_set", &[])
-                .await
-                .expect("a row");
-            row.get::<_, bool>(0)
-        };
+        let locked = async || a.query_value::<bool>("fdb", "SELECT set_locked IS NOT NULL FROM _slony.sl_set").await;
         let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
         while !locked().await {
             assert!(tokio::time::Instant::now() < deadline, "never locked");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        let own_pid = std::process::id();
+        let children = appliances::children(std::process::id().cast_signed());
         let slonik =
             || appliances::processes(|arguments| arguments.first().is_some_and(|name| name.ends_with("slonik")));
-        let is_own_child = |pid: &i32| {
-            std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
-                stat.rsplit(')').next().is_some_and(|rest| rest.split_whitespace().nth(1) == Some(&own_pid.to_string()))
-            })
-        };
-        let pids: Vec<i32> = slonik().into_iter().filter(is_own_child).collect();
+        let pids: Vec<i32> = slonik().into_iter().filter(|pid| children.contains(pid)).collect();
         assert_eq!(pids.len(), 1, "one slonik waits for the open transaction");
         signal(pids[0], libc::SIGKILL);
         let failure = moving.await.expect("no panic").expect_err("slonik was killed");
         assert!(failure.to_string().contains("all sets that had not moved were unlocked"), "{failure}");
         assert!(!locked().await, "the set was unlocked again");
         holder.batch_execute("COMMIT").await.expect("ended");
-        a.client("fdb")
-            .await
-            .execute("INSERT INTO session (note) VALUES ('after')", &[])
-            .await
-            .expect("A takes writes again");
+        a.execute("fdb", "INSERT INTO session (note) VALUES ('after')").await;
 
         // Simulate an agent that died and left the replication set locked on server A. When the run is aborted, it calls
         // `slony.move_set` to make A the origin again. A is still the origin, so the action only unlocks the set.
         let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
-        a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+        a.execute("fdb", "SELECT _slony.lockSet(1)").await;
         fixture.assert_changes("slony.move_set", back.clone()).await;
         assert!(!locked().await, "nothing was moved, and A takes writes");
 
         // A move that fails, here because the slon daemons are stopped, must also unlock the replication set. A later
         // attempt then succeeds.
-        a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+        a.execute("fdb", "SELECT _slony.lockSet(1)").await;
         fixture.stop_slons(b).await;
         fixture.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
         assert!(!locked().await, "nothing was moved, and A takes writes");
         fixture.start_slons(b).await;
-        a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+        a.execute("fdb", "SELECT _slony.lockSet(1)").await;
         let observed = fixture.observe("slony.move_set", forward.clone()).await.expect("an observation");
         assert!(
             format!("{observed:?}").contains("from A, where an earlier attempt left the set locked"),
@@ -160,7 +143,7 @@ mod long {
 
         // Kill the subscriber after the replication set was locked. Aborting must still work, because it needs only the
         // origin.
-        a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+        a.execute("fdb", "SELECT _slony.lockSet(1)").await;
         b.kill();
         fixture.assert_changes("slony.move_set", back).await;
         assert!(!locked().await, "A takes writes");
@@ -241,7 +224,7 @@ mod long {
         fixture.stop_slons(b).await;
         // The schema drop checks for a deadlock only once, after `deadlock_timeout`. Raise that timeout, so that the other
         // session has time to create the deadlock first.
-        b.client("postgres").await.batch_execute("ALTER DATABASE fdb SET deadlock_timeout = '3s'").await.expect("set");
+        b.execute("postgres", "ALTER DATABASE fdb SET deadlock_timeout = '3s'").await;
         let user = spawn_deadlocking_session(b).await;
         let effect = fixture.assert_changes("slony.drop", json!({ "server": b.server(), "lock_timeout": "60s" })).await;
         let used = user.await.expect("the user's session");
