@@ -80,8 +80,7 @@ async fn applying_log_backups_resumes_after_crash_between_files() {
         fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), injected.clone());
         let result = fixture.act(&*fixture.apply()).await;
         assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{injected:?}: {result:?}");
-        fixture.wait_for_exit(SECONDARY).await;
-        fixture.start_instance(SECONDARY).await;
+        fixture.restart_after_exit(SECONDARY).await;
         assert_eq!(fixture.state(SECONDARY).await, "RESTORING");
         let effect = fixture.assert_changes(&*fixture.apply()).await;
         let left = if injected == StatementFaultKind::DieAfter { 2 } else { 3 };
@@ -110,30 +109,19 @@ async fn applying_log_backups_resumes_after_server_is_killed_during_restore() {
 }
 
 #[tokio::test]
-async fn applying_log_backups_succeeds_when_restore_response_is_lost() {
-    let fixture = with_copied_backups().await;
-    fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::DropAfter);
-    fixture.assert_changes(&*fixture.apply()).await;
-    assert_eq!(restore_counts(&fixture).await, [1; 5]);
-}
-
-#[tokio::test]
-async fn applying_log_backups_succeeds_if_restore_takes_effect_despite_error() {
-    let fixture = with_copied_backups().await;
-    fixture.inject_fault(
-        SECONDARY,
-        "zz.trn' WITH",
-        Some(1),
-        StatementFaultKind::FailAfterEffect { number: 3013, text: None },
-    );
-    fixture.assert_changes(&*fixture.apply()).await;
-    assert_eq!(restore_counts(&fixture).await, [1; 5]);
+async fn restore_that_took_effect_is_not_repeated_after_an_error() {
+    for injected in [StatementFaultKind::DropAfter, StatementFaultKind::FailAfterEffect { number: 3013, text: None }] {
+        let fixture = with_copied_backups().await;
+        fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), injected.clone());
+        fixture.assert_changes(&*fixture.apply()).await;
+        assert_eq!(restore_counts(&fixture).await, [1; 5], "{injected:?}");
+    }
 }
 
 #[tokio::test]
 async fn interrupted_log_restore_is_retried_with_restart_option() {
     let fixture = with_copied_backups().await;
-    fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Refuse { number: 4319, text: None });
+    fixture.refuse_once(SECONDARY, "zz.trn' WITH", 4319);
     fixture.assert_changes(&*fixture.apply()).await;
     let tries: Vec<String> =
         fixture.statements(SECONDARY, "RESTORE LOG").into_iter().filter(|sql| sql.contains("zz.trn")).collect();
@@ -240,7 +228,7 @@ async fn kill_connections_terminates_and_reports_all_sessions() {
     assert!(fixture.session(SECONDARY, DATABASE).await.is_ok(), "new connections are still accepted");
     // Simulate a session that ends after it was listed but before it is killed: KILL returns error 6106.
     let _late = fixture.session(SECONDARY, DATABASE).await.expect("a session");
-    fixture.inject_fault(SECONDARY, "KILL", Some(1), StatementFaultKind::Refuse { number: 6106, text: None });
+    fixture.refuse_once(SECONDARY, "KILL", 6106);
     fixture.act(&*kill).await.expect("a session that already ended is not an error");
 }
 

@@ -72,8 +72,7 @@ async fn interrupted_backup_is_repeated_only_if_incomplete() {
             result.expect("the backup file shows that the backup completed");
         } else {
             assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{injected:?}: {result:?}");
-            fixture.wait_for_exit(PRIMARY).await;
-            fixture.start_instance(PRIMARY).await;
+            fixture.restart_after_exit(PRIMARY).await;
             fixture.act(&*action).await.expect("made");
         }
         fixture.assert_unchanged(&*action).await;
@@ -83,12 +82,7 @@ async fn interrupted_backup_is_repeated_only_if_incomplete() {
     // The step may replace an unreadable backup file that was created earlier in the same runbook run.
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     let action = backup(&fixture, "mine.bak", json!({}));
-    fixture.inject_fault(
-        PRIMARY,
-        "BACKUP DATABASE [mgc] TO DISK",
-        Some(1),
-        StatementFaultKind::Refuse { number: 3202, text: None },
-    );
+    fixture.refuse_once(PRIMARY, "BACKUP DATABASE [mgc] TO DISK", 3202);
     fixture.assert_fails_with(&*action, "BTN-0610").await;
     let whole = fs::read(fixture.path("full.bak")).expect("a backup");
     fs::write(fixture.path("mine.bak"), &whole[..whole.len() / 2]).expect("written");
@@ -175,12 +169,7 @@ async fn tail_log_backup_succeeds_despite_reconnecting_clients() {
 async fn backup_step_fails_if_verification_fails() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     let action = backup(&fixture, "mine.bak", json!({}));
-    fixture.inject_fault(
-        PRIMARY,
-        "RESTORE VERIFYONLY",
-        Some(1),
-        StatementFaultKind::Refuse { number: 3189, text: None },
-    );
+    fixture.refuse_once(PRIMARY, "RESTORE VERIFYONLY", 3189);
     fixture.assert_fails_with(&*action, "BTN-0682").await;
     assert!(matches!(fixture.observe(&*action).await, Ok(DryRunObservation::Differs { .. })), "not verified yet");
     let effect = fixture.act(&*action).await.expect("verified");

@@ -63,8 +63,7 @@ async fn partial_copy_never_gets_final_file_name() {
     let names = fixture.files("own");
     assert_eq!(names.iter().filter(|name| name.ends_with(".baton-copy")).count(), 1, "{names:?}");
     assert_eq!(names.len(), 2, "{names:?}");
-    fixture.wait_for_exit(SECONDARY).await;
-    fixture.start_instance(SECONDARY).await;
+    fixture.restart_after_exit(SECONDARY).await;
     let effect = fixture.assert_changes(&*fixture.copy(json!({}))).await;
     assert_eq!(effect.data["copied"]["count"], 5);
     assert_eq!(fixture.files("own").len(), 5);

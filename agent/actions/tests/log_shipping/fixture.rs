@@ -41,6 +41,7 @@ use baton_sqlserver::{
         server::{ServerPermission, SqlLoginAccount},
     },
 };
+use baton_test_kit::poll::wait_for;
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -157,22 +158,11 @@ impl LogShippingFixture {
         }
     }
 
-    /// Waits until the process has exited on its own, after an injected fault.
-    pub async fn wait_for_exit(&self, name: &'static str) {
-        let deadline = Instant::now() + TEST_TIMEOUT;
-        loop {
-            let gone = self
-                .processes
-                .lock()
-                .expect("not poisoned")
-                .get_mut(name)
-                .is_none_or(|child| child.try_wait().expect("the process status").is_some());
-            if gone {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{name} never died");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+    /// Waits until the process has exited on its own, after an injected fault, and starts it again.
+    pub async fn restart_after_exit(&self, name: &'static str) {
+        let has_exited = |child: &mut Child| child.try_wait().expect("the process status").is_some();
+        wait_for(|| self.processes.lock().expect("not poisoned").get_mut(name).is_none_or(has_exited)).await;
+        self.start_instance(name).await;
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -243,11 +233,7 @@ impl LogShippingFixture {
 
     /// Waits until the secondary receives a RESTORE LOG statement that contains `file`.
     pub async fn wait_for_restore(&self, file: &str) {
-        let deadline = Instant::now() + TEST_TIMEOUT;
-        while !self.statements(SECONDARY, "RESTORE LOG").iter().any(|sql| sql.contains(file)) {
-            assert!(Instant::now() < deadline, "{file} is never restored");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        wait_for(|| self.statements(SECONDARY, "RESTORE LOG").iter().any(|sql| sql.contains(file))).await;
     }
 
     pub fn inject_fault(&self, name: &str, statement: &str, times: Option<u32>, effect: StatementFaultKind) {
@@ -259,6 +245,11 @@ impl LogShippingFixture {
                 what: effect,
             });
         });
+    }
+
+    /// Makes the next statement that contains this text fail with this error number.
+    pub fn refuse_once(&self, name: &str, statement: &str, number: i32) {
+        self.inject_fault(name, statement, Some(1), StatementFaultKind::Refuse { number, text: None });
     }
 
     pub fn update_simulation(&self, modify: impl FnOnce(&mut SimulationState)) {

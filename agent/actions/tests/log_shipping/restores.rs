@@ -101,8 +101,7 @@ async fn restore_resumes_after_server_crash() {
         let action = restore(&fixture, &paths, json!({ "then": "recovery" }));
         fixture.inject_fault(SECONDARY, statement, Some(1), injected.clone());
         assert!(matches!(fixture.act(&*action).await, Err(ActionFailure::UnknownOutcome(_))), "{injected:?}");
-        fixture.wait_for_exit(SECONDARY).await;
-        fixture.start_instance(SECONDARY).await;
+        fixture.restart_after_exit(SECONDARY).await;
         fixture.assert_changes(&*action).await;
         assert_eq!(fixture.ids(SECONDARY).await, [0, 1, 2, 3], "{injected:?}");
         assert_eq!(fixture.statements(SECONDARY, "RESTORE DATABASE [mgc] FROM").len(), 1, "{injected:?}");

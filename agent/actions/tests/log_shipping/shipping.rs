@@ -182,8 +182,7 @@ async fn crash_during_log_shipping_removal_preserves_saved_configuration() {
         let result = fixture.act(&*remove(&fixture)).await;
         if matches!(injected, StatementFaultKind::DieBefore | StatementFaultKind::DieAfter) {
             assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{injected:?}: {result:?}");
-            fixture.wait_for_exit(SECONDARY).await;
-            fixture.start_instance(SECONDARY).await;
+            fixture.restart_after_exit(SECONDARY).await;
         } else {
             result.expect("log shipping was removed");
         }
