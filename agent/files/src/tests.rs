@@ -31,12 +31,6 @@ async fn act(
     action(name, params).act(&fixture.context(step, TIMEOUT)).await
 }
 
-fn error_code(failure: ActionFailure) -> String {
-    match failure {
-        ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault) => fault.code,
-    }
-}
-
 fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap()
 }
@@ -245,7 +239,7 @@ async fn concurrent_write_during_file_edit_is_not_lost() {
     act(&fixture, "1/undo", "file.restore", json!({ "path": path })).await.unwrap();
     assert_eq!(read(&path), "first\ntheirs\n");
     let failure = racing_edit(usize::MAX).act(&fixture.context("2", TIMEOUT)).await.unwrap_err();
-    assert_eq!(error_code(failure), "BTN-0530");
+    assert_eq!(failure.into_fault().code, "BTN-0530");
     assert!(!read(&path).contains("ours"));
 }
 
@@ -260,7 +254,7 @@ async fn file_line_adds_replaces_and_removes_lines() {
     assert_eq!(read(&path), "127.0.0.1 localhost\r\n10.0.0.2 db\r\n10.0.0.3 web\r\n");
     assert_eq!(act(&fixture, "2", "file.line", line("10.0.0.3 web", None, false)).await.unwrap().changed, Some(false));
     assert_eq!(
-        error_code(act(&fixture, "3", "file.line", line("x", Some("^10"), false)).await.unwrap_err()),
+        act(&fixture, "3", "file.line", line("x", Some("^10"), false)).await.unwrap_err().into_fault().code,
         "BTN-0526"
     );
     act(&fixture, "4", "file.line", line("", Some("^10"), true)).await.unwrap();
@@ -276,10 +270,13 @@ async fn file_replace_requires_expected_match_count() {
     let path = fixture.file("a", "x=1 x=1");
     let replace = |find: &str, with: &str, count: Option<u32>| json!({ "path": path, "find": find, "with": with, "count": count });
     assert_eq!(
-        error_code(act(&fixture, "1", "file.replace", replace("x=1", "x=12", Some(1))).await.unwrap_err()),
+        act(&fixture, "1", "file.replace", replace("x=1", "x=12", Some(1))).await.unwrap_err().into_fault().code,
         "BTN-0525"
     );
-    assert_eq!(error_code(act(&fixture, "1", "file.replace", replace("y", "z", None)).await.unwrap_err()), "BTN-0525");
+    assert_eq!(
+        act(&fixture, "1", "file.replace", replace("y", "z", None)).await.unwrap_err().into_fault().code,
+        "BTN-0525"
+    );
     act(&fixture, "1", "file.replace", replace("x=1", "x=12", Some(2))).await.unwrap();
     assert_eq!(read(&path), "x=12 x=12");
     assert_eq!(act(&fixture, "1", "file.replace", replace("x=1", "x=12", Some(2))).await.unwrap().changed, Some(false));
@@ -365,7 +362,7 @@ async fn new_file_gets_owner_from_parameter_or_source_file() {
     let (path, from, to) = (fixture.path("made"), fixture.file("from", "x"), fixture.path("to"));
     let template = |owner: &str| json!({ "path": path, "content": "x", "owner": owner });
     let unknown = act(&fixture, "1", "file.template", template("no-such-user-here")).await.unwrap_err();
-    assert_eq!((error_code(unknown).as_str(), path.exists()), ("BTN-0516", false));
+    assert_eq!((unknown.into_fault().code.as_str(), path.exists()), ("BTN-0516", false));
     // Only root can give a file to another user. A non-root test therefore uses its own user as the owner.
     let own = rustix::process::geteuid();
     let expected = if own.is_root() { 65534 } else { own.as_raw() };
@@ -409,7 +406,7 @@ async fn file_edit_never_changes_file_encoding() {
     act(&fixture, "1", "file.line", named).await.unwrap();
     assert_eq!(std::fs::read(latin1).unwrap(), b"ort=K\xf6ln\nfirst=2\nfu\xdf=1");
     let properties = json!({ "path": fixture.path("utf16.conf"), "set": { "db.host": "new" } });
-    assert_eq!(error_code(act(&fixture, "2", "file.properties", properties).await.unwrap_err()), "BTN-0529");
+    assert_eq!(act(&fixture, "2", "file.properties", properties).await.unwrap_err().into_fault().code, "BTN-0529");
 }
 
 #[tokio::test]
@@ -433,7 +430,7 @@ async fn file_copy_and_backup_preserve_binary_content() {
     assert_eq!(std::fs::read(effect.data["copy"].as_str().unwrap()).unwrap(), b"\x00\xff");
     assert!(matches!(backup.observe(&context).await.unwrap(), DryRunObservation::InPlace { .. }));
     let absent = json!({ "path": fixture.path("absent") });
-    assert_eq!(error_code(act(&fixture, "3", "file.backup", absent).await.unwrap_err()), "BTN-0528");
+    assert_eq!(act(&fixture, "3", "file.backup", absent).await.unwrap_err().into_fault().code, "BTN-0528");
 }
 
 #[tokio::test]

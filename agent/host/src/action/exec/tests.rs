@@ -190,20 +190,6 @@ async fn cancellation_kills_su_child_processes_before_returning() {
 }
 
 #[tokio::test]
-async fn cancelled_task_kills_its_program() {
-    let fixture = ActionTestFixture::new();
-    let script = fixture.script("slow", "echo $$ > ${0%/*}/own.pid; exec sleep 1000");
-    let (run, context, own) =
-        (action("exec.run", json!({ "argv": [script] })), fixture.context("1", TIMEOUT), fixture.path("own.pid"));
-    let (failure, ()) = tokio::join!(run.act(&context), async {
-        wait_for(|| std::fs::read_to_string(&own).is_ok_and(|text| text.ends_with('\n'))).await;
-        fixture.cancel.cancel();
-    });
-    assert!(matches!(failure.unwrap_err(), ActionFailure::UnknownOutcome(_)));
-    assert!(!is_alive(&own));
-}
-
-#[tokio::test]
 async fn daemon_holding_output_pipe_does_not_block_step() {
     let fixture = ActionTestFixture::new();
     let daemon = "trap : PIPE; echo $BASHPID > $0/daemon.pid; until [ -e $0/go ]; do sleep 0.02; done; echo said && echo more && touch $0/lives; exec sleep 1000";

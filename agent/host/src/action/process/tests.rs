@@ -2,7 +2,6 @@
 //! children.
 
 use std::{
-    os::unix::fs::PermissionsExt,
     path::PathBuf,
     process::{Child, Command},
 };
@@ -15,19 +14,16 @@ use crate::test_support;
 
 /// Creates and starts shell scripts at paths that are unique on this machine, and kills their processes when dropped.
 struct ProcessFixture {
-    directory: tempfile::TempDir,
+    files: test_support::ActionTestFixture,
     children: Vec<Child>,
 }
 
 impl ProcessFixture {
     fn new() -> Self {
-        Self { directory: tempfile::tempdir().unwrap(), children: Vec::new() }
+        Self { files: test_support::ActionTestFixture::new(), children: Vec::new() }
     }
     fn script(&self, name: &str, body: &str) -> PathBuf {
-        let path = self.directory.path().join(name);
-        std::fs::write(&path, format!("#!/bin/bash\n{body}\n")).unwrap();
-        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
-        path
+        self.files.script(name, body).into()
     }
     fn start(&mut self, path: &Path) -> i32 {
         let child = Command::new(path).spawn().unwrap();
@@ -46,7 +42,7 @@ impl Drop for ProcessFixture {
             let _ = child.wait();
         }
         // Also kill the scripts' descendants, which have the fixture's directory in their command line.
-        let directory = self.directory.path().to_str().unwrap();
+        let directory = self.files.directory.path().to_str().unwrap();
         let all = std::fs::read_dir("/proc").unwrap().flatten();
         let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         for observed in

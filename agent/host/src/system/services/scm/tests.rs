@@ -58,9 +58,7 @@ impl WindowsHostFixture {
 
     async fn act(&self, name: &str) -> Result<String, Fault> {
         let result = action(name, json!({ "name": "sql" })).act(&self.context()).await;
-        result
-            .map(|success| success.summary)
-            .map_err(|(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault))| fault)
+        result.map(|success| success.summary).map_err(ActionFailure::into_fault)
     }
 
     async fn is_in_place(&self, name: &str) -> bool {
