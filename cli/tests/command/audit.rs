@@ -4,7 +4,7 @@ use baton_model::{audit::AuditRecord, digest::Digest};
 
 use crate::{
     baton::run,
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
+    coordinator::{CliFixture, CliTestEnv},
 };
 
 /// Builds an audit trail with `lines` lines. Returns two lists: the text of each line, and the head of the hash chain
@@ -30,23 +30,21 @@ fn audit_trail(lines: u64) -> (Vec<String>, Vec<String>) {
 
 #[test]
 fn audit_verify_command_detects_tampering_in_exported_trail() {
-    let env = CliTestEnv::new();
     let (lines, heads) = audit_trail(5);
-    let leader =
-        MockCoordinator::start(&env, MockCoordinatorState { audit: lines.clone(), ..MockCoordinatorState::default() });
+    let cli = CliFixture::with(|state| state.audit = lines.clone());
     let printed = |lines: &[String]| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
-    let exported = env.run(&[&leader], &["audit", "export"]).expect(0);
+    let exported = cli.run(&["audit", "export"]).expect(0);
     assert_eq!(exported.stdout, printed(&lines));
     assert_eq!(exported.stderr, format!("lines 1 to 5; the head is {}\n", heads[4]));
-    let last = env.run(&[&leader], &["audit", "export", "--from", "4"]).expect(0);
+    let last = cli.run(&["audit", "export", "--from", "4"]).expect(0);
     assert_eq!(last.stdout, printed(&lines[3..]));
-    let shown = env.run(&[&leader], &["cluster", "members"]).expect(0).stdout;
-    let head = env.run(&[&leader], &["audit", "head"]).expect(0).stdout;
+    let shown = cli.run(&["cluster", "members"]).expect(0).stdout;
+    let head = cli.run(&["audit", "head"]).expect(0).stdout;
     assert!(shown.ends_with(&format!("audit trail {head}")), "{shown}{head}");
 
     let verify = |lines: &[String], rest: &[&str]| {
-        std::fs::write(env.path().join("record.jsonl"), printed(lines)).unwrap();
-        run(env.path(), &[&["audit", "verify", "record.jsonl"][..], rest].concat())
+        std::fs::write(cli.path().join("record.jsonl"), printed(lines)).unwrap();
+        run(cli.path(), &[&["audit", "verify", "record.jsonl"][..], rest].concat())
     };
     let output = verify(&lines, &["--head", &heads[4]]).expect(0);
     let expected = format!("lines 1 to 5 are intact; the head is {}\n", heads[4]);
@@ -58,8 +56,8 @@ fn audit_verify_command_detects_tampering_in_exported_trail() {
     assert!(verify(&changed, &[]).expect(1).stderr.contains("hash mismatch at line 4"));
     verify(&lines, &["--head", "5"]).expect(2);
 
-    leader.state.lock().unwrap().audit = changed;
-    let tampered = env.run(&[&leader], &["audit", "export"]).expect(1);
+    cli.state().audit = changed;
+    let tampered = cli.run(&["audit", "export"]).expect(1);
     assert_eq!(tampered.stdout.lines().count(), 5, "all lines are still printed for inspection");
     assert!(tampered.stderr.starts_with("BTN-0221 "), "{}", tampered.stderr);
 }
@@ -80,31 +78,23 @@ fn audit_verify_command_ignores_encoding_and_line_ending_changes() {
 
 #[test]
 fn audit_export_fails_when_first_lines_are_missing() {
-    let env = CliTestEnv::new();
     let (lines, _) = audit_trail(5);
-    let leader = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { audit: lines, audit_lines_lost: 2, ..MockCoordinatorState::default() },
-    );
-    let failed = env.run(&[&leader], &["audit", "export"]).expect(1);
+    let cli = CliFixture::with(|state| (state.audit, state.audit_lines_lost) = (lines, 2));
+    let failed = cli.run(&["audit", "export"]).expect(1);
     assert_eq!(failed.stdout.lines().count(), 3, "the remaining lines are printed");
     for part in ["BTN-0819 ", "lines 1 to 2 are missing", "--from 3"] {
         assert!(failed.stderr.contains(part), "{}", failed.stderr);
     }
-    assert_eq!(env.run(&[&leader], &["audit", "export", "--from", "3"]).expect(0).stdout, failed.stdout);
+    assert_eq!(cli.run(&["audit", "export", "--from", "3"]).expect(0).stdout, failed.stdout);
 }
 
 #[test]
 fn audit_export_fails_when_all_lines_are_missing() {
-    let env = CliTestEnv::new();
     let (lines, _) = audit_trail(5);
-    let leader = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { audit: lines, audit_lines_lost: 5, ..MockCoordinatorState::default() },
-    );
-    let failed = env.run(&[&leader], &["audit", "export"]).expect(1).stderr;
+    let cli = CliFixture::with(|state| (state.audit, state.audit_lines_lost) = (lines, 5));
+    let failed = cli.run(&["audit", "export"]).expect(1).stderr;
     assert!(failed.starts_with("BTN-0221 ") && failed.contains("lines 1 to 5 are missing"), "{failed}");
-    let beyond = env.run(&[&leader], &["audit", "export", "--from", "6"]).expect(0);
+    let beyond = cli.run(&["audit", "export", "--from", "6"]).expect(0);
     assert_eq!(beyond.stderr, "there is no line 6 yet\n");
 }
 

@@ -11,7 +11,7 @@ use baton_model::{
 
 use crate::{
     baton::run,
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
+    coordinator::{CliFixture, CliTestEnv},
 };
 
 fn backup_manifest() -> BackupManifest {
@@ -45,23 +45,19 @@ fn check_backup_command_warns_of_incomplete_audit_trail() {
 
 #[test]
 fn backup_is_written_with_mode_0600_and_passes_offline_check() {
-    let env = CliTestEnv::new();
     let content = write(backup_manifest(), b"{\"state\": {}}", Vec::new());
-    let leader = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { backup: content.clone(), ..MockCoordinatorState::default() },
-    );
-    let path = env.path().join("b.baton");
-    let written = env.run(&[&leader], &["cluster", "backup", "b.baton"]).expect(0).stdout;
+    let cli = CliFixture::with(|state| state.backup = content.clone());
+    let path = cli.path().join("b.baton");
+    let written = cli.run(&["cluster", "backup", "b.baton"]).expect(0).stdout;
     assert_eq!(written, "b.baton is intact: cluster baton with 2 groups, as of 2026-11-22 01:00 UTC\n");
     assert_eq!(fs::read(&path).unwrap(), content);
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-    let checked = run(env.path(), &["cluster", "check-backup", "b.baton"]).expect(0).stdout;
+    let checked = run(cli.path(), &["cluster", "check-backup", "b.baton"]).expect(0).stdout;
     assert_eq!(checked, written);
 
     // A damaged backup does not replace a good one.
-    leader.state.lock().unwrap().backup.pop();
-    let refused = env.run(&[&leader], &["cluster", "backup", "b.baton"]).expect(1).stderr;
+    cli.state().backup.pop();
+    let refused = cli.run(&["cluster", "backup", "b.baton"]).expect(1).stderr;
     assert!(
         refused.starts_with(
             "BTN-0290 the data from the coordinators is not a valid backup: the backup is truncated: found "
@@ -70,7 +66,7 @@ fn backup_is_written_with_mode_0600_and_passes_offline_check() {
     );
     assert_eq!(fs::read(&path).unwrap(), content);
     fs::write(&path, &content[..content.len() - 1]).unwrap();
-    let refused = run(env.path(), &["cluster", "check-backup", "b.baton"]).expect(1).stderr;
+    let refused = run(cli.path(), &["cluster", "check-backup", "b.baton"]).expect(1).stderr;
     assert!(
         refused.starts_with("BTN-0290 b.baton is not a valid backup: the backup is truncated: found "),
         "{refused}"

@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -102,7 +102,7 @@ pub struct MockCoordinator {
 }
 
 impl MockCoordinator {
-    pub fn start(env: &CliTestEnv, script: MockCoordinatorState) -> Self {
+    fn start(env: &CliTestEnv, script: MockCoordinatorState) -> Self {
         let tls = ReloadableTlsIdentity::load(env.identity("baton://coordinator/c1", &["127.0.0.1"])).unwrap();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let script = Arc::new(Mutex::new(script));
@@ -165,6 +165,13 @@ impl CliTestEnv {
         directory
     }
 
+    /// Starts a mock coordinator, after `script` has set its responses.
+    pub fn coordinator(&self, script: impl FnOnce(&mut MockCoordinatorState)) -> MockCoordinator {
+        let mut state = MockCoordinatorState::default();
+        script(&mut state);
+        MockCoordinator::start(self, state)
+    }
+
     /// Issues a 90-day certificate with `days` days left.
     pub fn expiring_identity(&self, identity: &str, days: u64) -> PathBuf {
         const DAY: Duration = Duration::from_secs(86_400);
@@ -186,6 +193,44 @@ impl CliTestEnv {
 
     pub fn run(&self, coordinators: &[&MockCoordinator], arguments: &[&str]) -> crate::baton::CliProcessOutput {
         crate::baton::run_to_completion(self.command(coordinators, arguments))
+    }
+}
+
+/// The common set-up: a [`CliTestEnv`] whose only coordinator is the leader.
+pub struct CliFixture {
+    leader: MockCoordinator,
+    env: CliTestEnv,
+}
+
+impl CliFixture {
+    pub fn new() -> Self {
+        Self::with(|_| {})
+    }
+
+    pub fn with(script: impl FnOnce(&mut MockCoordinatorState)) -> Self {
+        let env = CliTestEnv::new();
+        Self { leader: env.coordinator(script), env }
+    }
+
+    /// The leader returns this plan, and a run that starts succeeds.
+    pub fn with_plan(plan: PlanView) -> Self {
+        Self::with(|state| (state.plan, state.views) = (Some(plan), vec![crate::documents::skipped()]))
+    }
+
+    pub fn path(&self) -> &Path {
+        self.env.path()
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, MockCoordinatorState> {
+        self.leader.state.lock().unwrap()
+    }
+
+    pub fn command(&self, arguments: &[&str]) -> std::process::Command {
+        self.env.command(&[&self.leader], arguments)
+    }
+
+    pub fn run(&self, arguments: &[&str]) -> crate::baton::CliProcessOutput {
+        self.env.run(&[&self.leader], arguments)
     }
 }
 

@@ -12,11 +12,7 @@ use baton_model::{
 use baton_status::view::{PlanView, RunView, SystemStatusView};
 use serde_json::{Value, json};
 
-use crate::{
-    clusters,
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
-    documents,
-};
+use crate::{clusters, coordinator::CliFixture, documents};
 
 fn style() -> OutputStyle {
     OutputStyle { width: 100, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC }
@@ -138,22 +134,12 @@ fn data_loss_estimate_is_shown_in_plan_and_run_output() {
     assert!(output.contains("and 1 more of pom: "), "{output}");
 }
 
-fn leader(env: &CliTestEnv) -> MockCoordinator {
-    let script = MockCoordinatorState {
-        plan: Some(plan_view()),
-        views: vec![documents::skipped()],
-        ..MockCoordinatorState::default()
-    };
-    MockCoordinator::start(env, script)
-}
-
 #[test]
 fn yes_flag_alone_does_not_accept_data_loss() {
-    let env = CliTestEnv::new();
-    let leader = leader(&env);
+    let cli = CliFixture::with_plan(plan_view());
     let refused = |arguments: &[&str], expected: &[&str]| {
         let all: Vec<&str> = ["failover", "pom", "--yes"].iter().chain(arguments).copied().collect();
-        let ended = env.run(&[&leader], &all).expect(5);
+        let ended = cli.run(&all).expect(5);
         for part in expected {
             assert!(ended.stderr.contains(part), "no {part:?} in:\n{}", ended.stderr);
         }
@@ -163,26 +149,25 @@ fn yes_flag_alone_does_not_accept_data_loss() {
     refused(&["--accept-data-loss"], &["BTN-0170", "because there is no terminal", "--accept-data-loss=pom"]);
     refused(&["--accept-data-loss=pum"], &["BTN-0171", "expected the group name \"pom\", got \"pum\""]);
     refused(&["--accept-data-loss=POM"], &["BTN-0171", "got \"POM\""]);
-    assert!(leader.state.lock().unwrap().starts.is_empty(), "nothing was started");
+    assert!(cli.state().starts.is_empty(), "nothing was started");
     // `--accept-data-loss=pom` does not replace the start confirmation, so the command fails without `--yes`.
-    let unconfirmed = env.run(&[&leader], &["failover", "pom", "--accept-data-loss=pom"]).expect(5);
+    let unconfirmed = cli.run(&["failover", "pom", "--accept-data-loss=pom"]).expect(5);
     assert!(unconfirmed.stderr.contains("BTN-0807"), "{}", unconfirmed.stderr);
-    assert!(leader.state.lock().unwrap().starts.is_empty());
+    assert!(cli.state().starts.is_empty());
 }
 
 #[test]
 fn start_request_includes_accepted_data_loss_estimate() {
-    let env = CliTestEnv::new();
-    let leader = leader(&env);
-    leader.state.lock().unwrap().bill = Some(mixed());
+    let cli = CliFixture::with_plan(plan_view());
+    cli.state().bill = Some(mixed());
     let run = ["run", "pom", "failover", "--yes", "--accept-data-loss=pom"];
-    let done = env.run(&[&leader], &run).expect(0);
+    let done = cli.run(&run).expect(0);
     assert!(
         done.stderr.contains("pom-17 started with accepted data loss: prices: target not usable"),
         "{}",
         done.stderr
     );
-    let script = leader.state.lock().unwrap();
+    let script = cli.state();
     let start = &script.starts[0];
     assert_eq!(start.accepted_data_loss, "pom");
     assert_eq!(serde_json::from_slice::<DataLossEstimate>(&start.shown_bill).unwrap(), mixed());
@@ -192,36 +177,28 @@ fn start_request_includes_accepted_data_loss_estimate() {
 
 #[test]
 fn noninteractive_start_fails_if_data_loss_estimate_has_increased() {
-    let env = CliTestEnv::new();
-    let leader = leader(&env);
-    leader.state.lock().unwrap().start_rejection =
-        Some(baton_model::outcome::Fault::new("BTN-0172", "worse.", "Read."));
-    let refused = env.run(&[&leader], &["failover", "pom", "--yes", "--accept-data-loss=pom"]).expect(5);
+    let cli = CliFixture::with_plan(plan_view());
+    cli.state().start_rejection = Some(baton_model::outcome::Fault::new("BTN-0172", "worse.", "Read."));
+    let refused = cli.run(&["failover", "pom", "--yes", "--accept-data-loss=pom"]).expect(5);
     assert!(refused.stderr.contains("BTN-0172"), "{}", refused.stderr);
-    assert_eq!(leader.state.lock().unwrap().starts.len(), 1);
+    assert_eq!(cli.state().starts.len(), 1);
 }
 
 #[test]
 fn wrong_group_in_accept_data_loss_flag_is_always_rejected() {
-    let env = CliTestEnv::new();
-    let script = MockCoordinatorState {
-        plan: Some(documents::plan(RunbookKind::Forced)),
-        views: vec![documents::skipped()],
-        ..MockCoordinatorState::default()
-    };
-    let leader = MockCoordinator::start(&env, script);
-    let failover = |option: &str| env.run(&[&leader], &["failover", "pom", "--yes", option]);
+    let cli = CliFixture::with_plan(documents::plan(RunbookKind::Forced));
+    let failover = |option: &str| cli.run(&["failover", "pom", "--yes", option]);
     let refused = failover("--accept-data-loss=whatever").expect(5).stderr;
     assert!(
         refused.contains("BTN-0171") && refused.contains("expected the group name \"pom\", got \"whatever\""),
         "{refused}"
     );
-    assert!(leader.state.lock().unwrap().starts.is_empty());
+    assert!(cli.state().starts.is_empty());
     failover("--accept-data-loss=pom").expect(0);
     // If the plan cannot lose data, `--accept-data-loss` is accepted without a group name, even when there is no
     // terminal to prompt on.
     failover("--accept-data-loss").expect(0);
-    let script = leader.state.lock().unwrap();
+    let script = cli.state();
     let accepted: Vec<_> =
         script.starts.iter().map(|start| (start.accepted_data_loss.as_str(), start.shown_bill.len())).collect();
     assert_eq!(accepted, [("pom", 0), ("", 0)]);

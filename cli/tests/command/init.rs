@@ -7,10 +7,7 @@ use baton_model::{
     outcome::Fault,
 };
 
-use crate::{
-    baton::CliProcessOutput,
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
-};
+use crate::{baton::CliProcessOutput, coordinator::CliFixture};
 
 const ORDERS: &str = "# Written by \"baton init\". \"baton product show postgresql@3\" lists all settings.
 group: orders
@@ -62,10 +59,7 @@ fn healthy_pair() -> [HostDiscovery; 2] {
     })
 }
 
-struct InitTest {
-    coordinator: MockCoordinator,
-    env: CliTestEnv,
-}
+struct InitTest(CliFixture);
 
 impl InitTest {
     /// The mock reports `hosts` as pg1 and pg2, and a refusal for pg3.
@@ -73,15 +67,11 @@ impl InitTest {
         let refusal = DiscoveryResponse::Error(Fault::new("BTN-0413", "not allowed", "Add discovery = true."));
         let responses = hosts.map(DiscoveryResponse::Found).into_iter().chain([refusal]);
         let discoveries = ["pg1", "pg2", "pg3"].map(str::to_owned).into_iter().zip(responses).collect();
-        let env = CliTestEnv::new();
-        Self {
-            coordinator: MockCoordinator::start(&env, MockCoordinatorState { discoveries, ..Default::default() }),
-            env,
-        }
+        Self(CliFixture::with(|state| state.discoveries = discoveries))
     }
 
     fn run(&self, arguments: &[&str]) -> CliProcessOutput {
-        self.env.run(&[&self.coordinator], arguments)
+        self.0.run(arguments)
     }
 
     fn init(&self, more: &[&str]) -> CliProcessOutput {
@@ -89,14 +79,14 @@ impl InitTest {
     }
 
     fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.env.path().join(name)).unwrap()
+        fs::read_to_string(self.0.path().join(name)).unwrap()
     }
 
     #[track_caller]
     fn expect_refusal(&self, more: &[&str], exit: i32, text: &str) {
         let refused = self.init(more).expect(exit);
         assert!(refused.stderr.contains(text), "{}", refused.stderr);
-        assert!(!self.env.path().join("orders.yaml").exists());
+        assert!(!self.0.path().join("orders.yaml").exists());
     }
 }
 
@@ -107,7 +97,7 @@ fn three_servers_yield_valid_group_file() {
     let mut third = HostDiscovery { address: Some(address(3)), ..standby.clone() };
     third.postgresql[0].replication_address = Some(address(3));
     let test = InitTest::new([standby, primary]);
-    test.coordinator.state.lock().unwrap().discoveries.insert("pg3".to_owned(), DiscoveryResponse::Found(third));
+    test.0.state().discoveries.insert("pg3".to_owned(), DiscoveryResponse::Found(third));
     test.init(&["pg3"]).expect(0);
     test.run(&["check", "orders.yaml"]).expect(0);
 }
@@ -120,14 +110,14 @@ fn healthy_pair_yields_valid_group_file_and_policies() {
     assert_eq!(test.read("site/orders.yaml"), ORDERS);
     test.run(&["check", "site/orders.yaml"]).expect(0);
     assert!(test.read("site/policy/pg1.toml").contains("\"15/main\""));
-    assert!(test.coordinator.state.lock().unwrap().applied.is_empty());
+    assert!(test.0.state().applied.is_empty());
 }
 
 #[test]
 fn init_writes_nothing_if_one_file_exists() {
     let test = InitTest::new(healthy_pair());
-    fs::create_dir(test.env.path().join("policy")).unwrap();
-    fs::write(test.env.path().join("policy/pg2.toml"), "ours").unwrap();
+    fs::create_dir(test.0.path().join("policy")).unwrap();
+    fs::write(test.0.path().join("policy/pg2.toml"), "ours").unwrap();
     test.expect_refusal(&[], 2, "already exists");
     assert_eq!(test.read("policy/pg2.toml"), "ours");
 }
@@ -246,9 +236,9 @@ fn other_products_list_required_settings_to_fill_in() {
         let lacks_role = checked.stdout.contains("hosts.pg1.vars.instance is only for hosts with the role database");
         assert_eq!(lacks_role, test.read(&name).contains(" instance:"), "{}", checked.stdout);
     }
-    assert!(!test.env.path().join("policy").exists());
+    assert!(!test.0.path().join("policy").exists());
     let filled =
         test.read("mariadb.yaml").replace("primary: ", "primary: pg1").replace("dump: ", "dump: /srv/dump.sql");
-    fs::write(test.env.path().join("mariadb.yaml"), filled).unwrap();
+    fs::write(test.0.path().join("mariadb.yaml"), filled).unwrap();
     test.run(&["check", "mariadb.yaml"]).expect(0);
 }

@@ -5,7 +5,7 @@ use std::fs;
 use baton_model::discovery::{DiscoveryResponse, HostDiscovery};
 use serde_json::{Value, json};
 
-use crate::coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState};
+use crate::coordinator::CliFixture;
 
 /// The host, a text that identifies the query, and the data of its action.
 type Script = Vec<(&'static str, &'static str, Value)>;
@@ -14,11 +14,9 @@ type Script = Vec<(&'static str, &'static str, Value)>;
 fn init(script: Script, arguments: &[&str], exit: i32) -> (String, String) {
     let found = DiscoveryResponse::Found(HostDiscovery { address: Some([192, 0, 2, 1].into()), ..Default::default() });
     let discoveries = ["db1", "db2"].map(|host| (host.to_owned(), found.clone())).into();
-    let env = CliTestEnv::new();
-    let state = MockCoordinatorState { discoveries, discovery_queries: script, ..Default::default() };
-    let coordinator = MockCoordinator::start(&env, state);
-    let output = env.run(&[&coordinator], &[&["init", "--group", "g"], arguments].concat()).expect(exit);
-    (output.stderr, fs::read_to_string(env.path().join("g.yaml")).unwrap_or_default())
+    let cli = CliFixture::with(|state| (state.discoveries, state.discovery_queries) = (discoveries, script));
+    let output = cli.run(&[&["init", "--group", "g"], arguments].concat()).expect(exit);
+    (output.stderr, fs::read_to_string(cli.path().join("g.yaml")).unwrap_or_default())
 }
 
 /// db1 is the primary of the availability group A, and db2 of B.

@@ -12,20 +12,17 @@ use rustix::{
     pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
 };
 
-use crate::{
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
-    data_loss, documents,
-};
+use crate::{coordinator::CliFixture, data_loss, documents};
 
 /// Runs the command on a pseudo-terminal and replies to each prompt with the next of `answers`. Returns the exit code
 /// and all terminal output.
-fn run_on_terminal(env: &CliTestEnv, leader: &MockCoordinator, arguments: &[&str], answers: &[&str]) -> (i32, String) {
+fn run_on_terminal(cli: &CliFixture, arguments: &[&str], answers: &[&str]) -> (i32, String) {
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&master).unwrap();
     unlockpt(&master).unwrap();
     let name = ptsname(&master, Vec::new()).unwrap();
     let slave = || Stdio::from(open(&name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).unwrap());
-    let mut command = env.command(&[leader], arguments);
+    let mut command = cli.command(arguments);
     command.stdin(slave()).stderr(slave());
     let mut child = command.spawn().unwrap();
     // Close our copies of the slave end, so that reading stops when the command exits.
@@ -47,106 +44,86 @@ fn run_on_terminal(env: &CliTestEnv, leader: &MockCoordinator, arguments: &[&str
     (code, output)
 }
 
-fn leader(env: &CliTestEnv) -> MockCoordinator {
-    let script = MockCoordinatorState {
-        plan: Some(data_loss::plan_view()),
-        views: vec![documents::skipped()],
-        ..MockCoordinatorState::default()
-    };
-    MockCoordinator::start(env, script)
-}
-
 const FAILOVER: [&str; 3] = ["failover", "pom", "--accept-data-loss"];
 
 #[test]
 fn typing_group_name_accepts_data_loss_and_starts_run() {
-    let env = CliTestEnv::new();
-    let leader = leader(&env);
-    let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom"]);
+    let cli = CliFixture::with_plan(data_loss::plan_view());
+    let (code, output) = run_on_terminal(&cli, &FAILOVER, &["pom"]);
     assert_eq!(code, 0, "{output}");
     let (before, _) = output.split_once("Type the group name").expect("the command prompted for the group name");
     assert!(before.contains("SQL1 had") && before.contains("Worst case: prices"), "the estimate comes first\n{output}");
     assert!(before.contains("\x1b[1m"), "the plan keeps its colours\n{output}");
-    assert_eq!(leader.state.lock().unwrap().starts[0].accepted_data_loss, "pom");
-    let (_, plain) = run_on_terminal(&env, &leader, &["failover", "pom", "--accept-data-loss", "--no-color"], &["pom"]);
+    assert_eq!(cli.state().starts[0].accepted_data_loss, "pom");
+    let (_, plain) = run_on_terminal(&cli, &["failover", "pom", "--accept-data-loss", "--no-color"], &["pom"]);
     assert!(plain.contains("Worst case: prices") && !plain.contains("\x1b["), "{plain}");
 }
 
 #[test]
 fn wrong_answer_at_prompt_starts_no_run() {
-    let env = CliTestEnv::new();
-    let leader = leader(&env);
+    let cli = CliFixture::with_plan(data_loss::plan_view());
     for (answer, expected) in [("yes", "name \"pom\", got \"yes\""), ("", "got \"\""), ("Pom", "got \"Pom\"")] {
-        let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &[answer]);
+        let (code, output) = run_on_terminal(&cli, &FAILOVER, &[answer]);
         assert!(code == 5 && output.contains("BTN-0171") && output.contains(expected), "{code}\n{output}");
     }
     // Without `--accept-data-loss`, the command does not prompt for the group name.
-    let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom"], &[]);
+    let (code, output) = run_on_terminal(&cli, &["failover", "pom"], &[]);
     assert!(code == 5 && output.contains("BTN-0170"), "{code}\n{output}");
     // Passing the name accepts the data loss, but the start still needs confirmation.
-    let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom", "--accept-data-loss=pom"], &["no"]);
+    let (code, output) = run_on_terminal(&cli, &["failover", "pom", "--accept-data-loss=pom"], &["no"]);
     assert!(code == 5 && output.contains("BTN-0807 not confirmed: expected \"yes\", got \"no\"."), "{code}\n{output}");
-    assert!(leader.state.lock().unwrap().starts.is_empty());
+    assert!(cli.state().starts.is_empty());
 }
 
 #[test]
 fn error_mentions_explain_command_only_on_terminal() {
-    let env = CliTestEnv::new();
-    let leader = leader(&env);
-    let (_, output) = run_on_terminal(&env, &leader, &["failover", "pom"], &[]);
+    let cli = CliFixture::with_plan(data_loss::plan_view());
+    let (_, output) = run_on_terminal(&cli, &["failover", "pom"], &[]);
     assert!(output.contains("run \"baton explain BTN-0170\""), "{output}");
-    let piped = crate::baton::run_to_completion(env.command(&[&leader], &["failover", "pom"])).expect(5);
+    let piped = crate::baton::run_to_completion(cli.command(&["failover", "pom"])).expect(5);
     assert!(!piped.stderr.contains("baton explain"), "{}", piped.stderr);
-    let (code, output) = run_on_terminal(&env, &leader, &["explain", "9999"], &[]);
+    let (code, output) = run_on_terminal(&cli, &["explain", "9999"], &[]);
     assert!(code == 2 && !output.contains("baton explain"), "{output}");
 }
 
 #[test]
 fn group_name_prompt_appears_even_without_data_loss_estimate() {
-    let env = CliTestEnv::new();
-    let script = MockCoordinatorState {
-        plan: Some(documents::plan(RunbookKind::Forced)),
-        views: vec![documents::skipped()],
-        ..MockCoordinatorState::default()
-    };
-    let leader = MockCoordinator::start(&env, script);
-    let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["yes"]);
+    let cli = CliFixture::with_plan(documents::plan(RunbookKind::Forced));
+    let (code, output) = run_on_terminal(&cli, &FAILOVER, &["yes"]);
     assert!(code == 5 && output.contains("BTN-0171"), "{code}\n{output}");
-    let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom"]);
+    let (code, output) = run_on_terminal(&cli, &FAILOVER, &["pom"]);
     assert_eq!(code, 0, "{output}");
     // Without `--accept-data-loss`, answering "yes" starts the run. The summary of the run's effect is shown only once,
     // above the prompt.
-    let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom"], &["yes"]);
+    let (code, output) = run_on_terminal(&cli, &["failover", "pom"], &["yes"]);
     assert_eq!((code, output.matches("db2 becomes primary of pom").count()), (0, 1), "{output}");
-    let script = leader.state.lock().unwrap();
+    let script = cli.state();
     let accepted: Vec<&str> = script.starts.iter().map(|start| start.accepted_data_loss.as_str()).collect();
     assert_eq!(accepted, ["pom", ""]);
 }
 
 #[test]
 fn operator_is_prompted_again_when_data_loss_estimate_increases() {
-    let env = CliTestEnv::new();
-    let leader = leader(&env);
+    let cli = CliFixture::with_plan(data_loss::plan_view());
     let worse = Fault::new("BTN-0172", "the data-loss bill got worse since it was shown: stock was not in it.", "");
-    leader.state.lock().unwrap().start_rejection = Some(worse);
-    let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom", "leave it"]);
+    cli.state().start_rejection = Some(worse);
+    let (code, output) = run_on_terminal(&cli, &FAILOVER, &["pom", "leave it"]);
     assert!(code == 5 && output.contains("BTN-0172") && output.contains("BTN-0171"), "{code}\n{output}");
     assert_eq!(output.matches("Worst case: prices").count(), 2, "shown twice\n{output}");
-    let script = leader.state.lock().unwrap();
+    let script = cli.state();
     assert_eq!((script.plans.len(), script.starts.len()), (2, 1));
 }
 
 /// The command stays in the test's process group, as it would in a script's.
 #[test]
 fn drill_does_not_prompt_in_script_with_terminal() {
-    let env = CliTestEnv::new();
     let act_response = Some(serde_json::json!({ "done": true }));
-    let leader = MockCoordinator::start(&env, MockCoordinatorState { act_response, ..MockCoordinatorState::default() });
+    let cli = CliFixture::with(|state| state.act_response = act_response);
 
-    let (code, output) = run_on_terminal(&env, &leader, &["drill", "start", "pom", "--reason", "audit"], &[]);
+    let (code, output) = run_on_terminal(&cli, &["drill", "start", "pom", "--reason", "audit"], &[]);
 
     assert_eq!(code, 0, "{output}");
-    let script = leader.state.lock().unwrap();
+    let script = cli.state();
     assert_eq!(script.acts.len(), 1);
     assert!(!script.queries.iter().any(|query| query == "group pom"), "only the prompt needs the group's status");
 }

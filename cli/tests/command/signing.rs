@@ -15,7 +15,7 @@ use baton_platform::{
 };
 use baton_proto::v1::Trust;
 
-use crate::coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState};
+use crate::coordinator::{CliFixture, CliTestEnv, MockCoordinator};
 
 /// Creates a certificate signing request for the agent on `host`.
 fn certificate_request(env: &CliTestEnv, host: &str) -> KeyAwaitingCertificate {
@@ -45,10 +45,7 @@ fn ca_signs_pending_requests_with_requested_validity() {
     let env = CliTestEnv::new();
     std::fs::rename(env.path().join("ca"), env.path().join("own")).unwrap();
     let [db1, db2] = ["db1", "db2"].map(|host| certificate_request(&env, host));
-    let coordinator = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { requests: vec![db1.request().clone()], ..MockCoordinatorState::default() },
-    );
+    let coordinator = env.coordinator(|state| state.requests = vec![db1.request().clone()]);
     let sign = ["ca", "sign", "--ca", "own", "--days", "9"];
     assert_eq!(env.run(&[&coordinator], &sign).expect(0).stdout, "signed baton://agent/db1\n");
     assert_eq!(validity_days(&env, &coordinator, &db1), Some(9));
@@ -72,15 +69,14 @@ fn ca_signs_pending_requests_with_requested_validity() {
 /// `ca serve` must exit on an invalid configuration, or the service would appear healthy while signing nothing.
 #[test]
 fn ca_serve_command_exits_on_invalid_configuration() {
-    let env = CliTestEnv::new();
-    let coordinator = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let cli = CliFixture::new();
     let wrong: [(&[&str], &str); 3] = [
         (&["--ca", "nowhere"], "BTN-0318 cannot read nowhere/ca.pem"),
         (&["--identity", "nowhere"], "BTN-0303 cannot read nowhere/"),
         (&["--days", "0"], "invalid value '0' for '--days <DAYS>'"),
     ];
     for (options, expected) in wrong {
-        let output = env.run(&[&coordinator], &[&["ca", "serve"][..], options].concat()).expect(2).stderr;
+        let output = cli.run(&[&["ca", "serve"][..], options].concat()).expect(2).stderr;
         assert!(output.contains(expected), "{output}");
     }
 }
@@ -88,7 +84,7 @@ fn ca_serve_command_exits_on_invalid_configuration() {
 #[test]
 fn ca_serve_command_reports_errors_as_json() {
     let env = CliTestEnv::new();
-    let mut gone = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let mut gone = env.coordinator(|_| {});
     gone.kill();
     let mut serving = env.command(&[&gone], &["ca", "serve", "-o", "json"]).spawn().unwrap();
     let mut output = String::new();
@@ -104,12 +100,9 @@ fn ca_refuses_revoked_identity_even_if_one_coordinator_missed_revocation() {
     let env = CliTestEnv::new();
     let [stolen, good] = ["db1", "db2"].map(|host| certificate_request(&env, host));
     let requests = vec![stolen.request().clone(), good.request().clone()];
-    let lagging_coordinator =
-        MockCoordinator::start(&env, MockCoordinatorState { requests, ..MockCoordinatorState::default() });
+    let lagging_coordinator = env.coordinator(|state| state.requests = requests);
     let since = Moment(SystemClock::new().now_unix_ms() + 1_000);
-    let current_coordinator =
-        MockCoordinatorState { revoked: [("agent/db1".to_owned(), since)].into(), ..MockCoordinatorState::default() };
-    let current_coordinator = MockCoordinator::start(&env, current_coordinator);
+    let current_coordinator = env.coordinator(|state| state.revoked = [("agent/db1".to_owned(), since)].into());
     let output = env.run(&[&lagging_coordinator, &current_coordinator], &["ca", "sign"]).expect(0).stdout;
     assert!(
         output.starts_with("refused: BTN-0335 the client certificate of baton://agent/db1 was revoked"),
@@ -122,15 +115,8 @@ fn ca_refuses_revoked_identity_even_if_one_coordinator_missed_revocation() {
 fn ca_sign_command_tolerates_rejection_by_one_of_two_coordinators() {
     let env = CliTestEnv::new();
     let pending = certificate_request(&env, "db1");
-    let rejecting_coordinator = MockCoordinatorState {
-        rejection: Some(Fault::new("BTN-0305", "not you.", "")),
-        ..MockCoordinatorState::default()
-    };
-    let rejecting_coordinator = MockCoordinator::start(&env, rejecting_coordinator);
-    let healthy = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { requests: vec![pending.request().clone()], ..MockCoordinatorState::default() },
-    );
+    let rejecting_coordinator = env.coordinator(|state| state.rejection = Some(Fault::new("BTN-0305", "not you.", "")));
+    let healthy = env.coordinator(|state| state.requests = vec![pending.request().clone()]);
     let signed = env.run(&[&rejecting_coordinator, &healthy], &["ca", "sign"]).expect(0);
     assert_eq!(signed.stdout, "signed baton://agent/db1\n");
     assert!(env.run(&[&rejecting_coordinator], &["ca", "sign"]).expect(5).stderr.contains("BTN-0305"));
@@ -150,8 +136,7 @@ fn ca_rotation_waits_until_hosts_report_trusting_new_ca() {
     let c2 = KeyAwaitingCertificate::new(&c2, &env.path().join("next-c2")).unwrap();
     let db1 = certificate_request(&env, "db1");
     let requests = vec![c2.request().clone(), db1.request().clone()];
-    let coordinator =
-        MockCoordinator::start(&env, MockCoordinatorState { requests, ..MockCoordinatorState::default() });
+    let coordinator = env.coordinator(|state| state.requests = requests);
     let replace = |more: &[&str]| env.run(&[&coordinator], &[&["ca", "replace", "ca", "new"][..], more].concat());
     let signed = |pending: &KeyAwaitingCertificate| is_signed(&coordinator, pending);
 
@@ -199,7 +184,7 @@ fn ca_rotation_waits_until_hosts_report_trusting_new_ca() {
 #[test]
 fn new_and_expiring_certificates_are_signed_immediately_during_ca_rotation() {
     let env = CliTestEnv::new();
-    let coordinator = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let coordinator = env.coordinator(|_| {});
     let run = |arguments: &[&str], code| env.run(&[&coordinator], arguments).expect(code).stdout;
     run(&["ca", "replace", "ca", "new"], 3);
     let invite = ["ca", "invite", "coordinator", "c4", "--address", "127.0.0.1", "--ca", "new", "-o", "json"];
@@ -218,7 +203,7 @@ fn new_and_expiring_certificates_are_signed_immediately_during_ca_rotation() {
 fn ca_serve_command_renews_own_certificate_near_ca_expiry() {
     const DAY: Duration = Duration::from_secs(86_400);
     let env = CliTestEnv::new();
-    let mut gone = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let mut gone = env.coordinator(|_| {});
     gone.kill();
     let options = CaOptions { validity: DAY * 40, ..CaOptions::named("test".parse().unwrap()) };
     let ca = CertificateAuthority::create(&env.path().join("ends"), &options, &SystemClock::new()).unwrap();

@@ -12,12 +12,7 @@ use baton_status::{
     view::{ExpectedDowntimeReason, ExternalMonitorHeartbeatView, GroupView, LastPrimaryChangeView, SystemStatusView},
 };
 
-use crate::{
-    clusters::cluster_view,
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
-    rendering::notices_view,
-    situations,
-};
+use crate::{clusters::cluster_view, coordinator::CliFixture, rendering::notices_view, situations};
 
 fn style() -> OutputStyle {
     OutputStyle { width: 100, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC }
@@ -182,10 +177,9 @@ fn member_that_needs_an_operator_is_notified_beside_the_failover() {
 
 #[test]
 fn pipe_gets_the_full_status_unless_a_flag_says_otherwise() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let cli = CliFixture::new();
     for command in [&["status"][..], &["status", "pom"]] {
-        let run = |flags: &[&str]| env.run(&[&leader], &[command, flags].concat()).expect(0).stdout;
+        let run = |flags: &[&str]| cli.run(&[command, flags].concat()).expect(0).stdout;
         assert_eq!(run(&[]), run(&["--full"]));
         assert!(run(&["--short"]).contains("  Action: ") && !run(&[]).contains("  Action: "));
     }
@@ -221,9 +215,8 @@ fn doctor_passes_a_prepared_installation_and_names_each_miss() {
 
 #[test]
 fn doctor_exits_with_1_and_reports_misses_as_json() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
-    let output = env.run(&[&leader], &["doctor", "-o", "json"]).expect(1).stdout;
+    let cli = CliFixture::new();
+    let output = cli.run(&["doctor", "-o", "json"]).expect(1).stdout;
 
     let report: serde_json::Value = serde_json::from_str(&output).unwrap();
     let alerts = report["checks"].as_array().unwrap().iter().find(|check| check["name"] == "alerts").unwrap();

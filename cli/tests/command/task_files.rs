@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use baton_model::{digest::Digest, outcome::TaskAttachment, plan::RunbookKind};
 use baton_status::view::{RunView, StepDisplayState, TaskDisplayState};
 
-use crate::{
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
-    documents,
-};
+use crate::{coordinator::CliFixture, documents};
 
 const CSV: &str = "table,key\npublic.session,id=7\npublic.session,id=8\n";
 
@@ -37,7 +34,6 @@ fn rejoin_run_with_lost_rows(number: u64, content: &str) -> (RunView, ((String, 
 
 #[test]
 fn lost_rows_command_searches_only_runs_before_the_next_failover() {
-    let env = CliTestEnv::new();
     let (first, first_file) = rejoin_run_with_lost_rows(19, CSV);
     let (second, second_file) = rejoin_run_with_lost_rows(22, "table,key\n");
     let runs = vec![
@@ -48,35 +44,30 @@ fn lost_rows_command_searches_only_runs_before_the_next_failover() {
         second,
     ];
     let files = [first_file, second_file].into();
-    let leader = MockCoordinator::start(&env, MockCoordinatorState { runs, files, ..MockCoordinatorState::default() });
-    let table = env.run(&[&leader], &["lost-rows", "pom-18"]).expect(0);
+    let cli = CliFixture::with(|state| (state.runs, state.files) = (runs, files));
+    let table = cli.run(&["lost-rows", "pom-18"]).expect(0);
     assert!(table.stdout.starts_with("fdb: 2 rows lost\n"), "{}", table.stdout);
     assert_eq!(table.stderr, "2 rows in total, as found by step 2 of pom-19 on db1\n");
-    let csv = env.run(&[&leader], &["lost-rows", "pom-18", "--format", "csv"]).expect(0).stdout;
+    let csv = cli.run(&["lost-rows", "pom-18", "--format", "csv"]).expect(0).stdout;
     assert_eq!(csv, "database,table,key\nfdb,public.session,id=7\nfdb,public.session,id=8\n");
-    let json = env.run(&[&leader], &["lost-rows", "pom-20", "-o", "json"]).expect(0).stdout;
+    let json = cli.run(&["lost-rows", "pom-20", "-o", "json"]).expect(0).stdout;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((&json["run"], &json["count"]), (&"pom-22".into(), &0.into()));
-    env.run(&[&leader], &["lost-rows", "pom-21"]).expect(4);
-    env.run(&[&leader], &["lost-rows", "pom-18", "--database", "edb"]).expect(4);
+    cli.run(&["lost-rows", "pom-21"]).expect(4);
+    cli.run(&["lost-rows", "pom-18", "--database", "edb"]).expect(4);
 }
 
 #[test]
 fn incomplete_list_of_lost_rows_is_reported() {
-    let env = CliTestEnv::new();
     let (mut run, file) = rejoin_run_with_lost_rows(19, CSV);
     run.steps[0].tasks[0].data = serde_json::json!({ "fdb": { "complete": false } });
-    let leader = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { runs: vec![run], files: [file].into(), ..MockCoordinatorState::default() },
-    );
-    let listed = env.run(&[&leader], &["lost-rows", "pom-19", "--format", "csv"]).expect(0);
+    let cli = CliFixture::with(|state| (state.runs, state.files) = (vec![run], [file].into()));
+    let listed = cli.run(&["lost-rows", "pom-19", "--format", "csv"]).expect(0);
     assert!(listed.stderr.contains("The list for fdb is incomplete"), "{}", listed.stderr);
 }
 
 #[test]
 fn missing_output_file_prints_stored_excerpt_with_error() {
-    let env = CliTestEnv::new();
     let mut task = documents::task("db1", "exec.run", TaskDisplayState::Changed, "exit code 0");
     task.output.head = "line\n".repeat(200);
     task.output.keep_last(10);
@@ -85,31 +76,25 @@ fn missing_output_file_prints_stored_excerpt_with_error() {
         RunbookKind::Planned,
         vec![documents::step("2", "Vacuum", StepDisplayState::Done, vec![task])],
     );
-    let leader =
-        MockCoordinator::start(&env, MockCoordinatorState { runs: vec![view], ..MockCoordinatorState::default() });
-    let rest = env.run(&[&leader], &["output", "pom-7", "2", "db1"]).expect(4);
+    let cli = CliFixture::with(|state| state.runs = vec![view]);
+    let rest = cli.run(&["output", "pom-7", "2", "db1"]).expect(4);
     assert_eq!(rest.stdout, "\n[990 bytes omitted]\nline\nline\n");
     assert!(rest.stderr.contains("the excerpt stored by the coordinators"), "{}", rest.stderr);
 }
 
 #[test]
 fn task_file_with_checksum_mismatch_is_not_printed() {
-    let env = CliTestEnv::new();
     let (view, (key, _)) = rejoin_run_with_lost_rows(19, CSV);
     let files = [(key, b"table,key\n".to_vec())].into();
-    let leader = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { runs: vec![view], files, ..MockCoordinatorState::default() },
-    );
+    let cli = CliFixture::with(|state| (state.runs, state.files) = (vec![view], files));
     let arguments = ["output", "pom-19", "2", "db1", "--file", "lost-rows-fdb.csv"];
-    let changed = env.run(&[&leader], &arguments).expect(1);
+    let changed = cli.run(&arguments).expect(1);
     assert!(changed.stdout.is_empty() && changed.stderr.starts_with("BTN-0813 "), "{}", changed.stderr);
-    env.run(&[&leader], &["output", "pom-19", "2", "db9"]).expect(4);
+    cli.run(&["output", "pom-19", "2", "db9"]).expect(4);
 }
 
 #[test]
 fn database_and_file_flags_print_only_selected_database_or_file() {
-    let env = CliTestEnv::new();
     let (mut view, (key, csv)) = rejoin_run_with_lost_rows(19, CSV);
     let mut files = BTreeMap::from([(key, csv)]);
     let sql = "insert into public.session values (7);\n";
@@ -117,13 +102,10 @@ fn database_and_file_flags_print_only_selected_database_or_file() {
         view.steps[0].tasks[0].attachments.push(attachment(name, content));
         files.insert(("pom-19".to_owned(), name.to_owned()), content.as_bytes().to_vec());
     }
-    let leader = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { runs: vec![view], files, ..MockCoordinatorState::default() },
-    );
+    let cli = CliFixture::with(|state| (state.runs, state.files) = (vec![view], files));
     let lost = ["lost-rows", "pom-19", "--database", "fdb", "--format", "sql"];
-    let lost = env.run(&[&leader], &lost).expect(0).stdout;
+    let lost = cli.run(&lost).expect(0).stdout;
     assert!(lost.starts_with("-- database fdb, ") && lost.ends_with(sql), "{lost}");
     let output = ["output", "pom-19", "2", "db1", "--file", "lost-rows-fdb.sql"];
-    assert_eq!(env.run(&[&leader], &output).expect(0).stdout, sql);
+    assert_eq!(cli.run(&output).expect(0).stdout, sql);
 }

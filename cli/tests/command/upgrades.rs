@@ -4,10 +4,7 @@ use std::{fs, path::Path};
 
 use baton_cli::{files::load_files, policy::describe_host_changes};
 
-use crate::{
-    baton::run,
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
-};
+use crate::baton::run;
 
 const ORDERS: &str = include_str!("../../../deploy/products/postgresql/2/example.yaml");
 const POM: &str = "group: pom\nmembers:\n  db1: { hosts: { database: db1 } }\n  db2: { hosts: { database: db2 } }\n\
@@ -72,15 +69,6 @@ fn invalid_changelog_is_reported_at_its_line() {
         let refused = run(directory.path(), &["check", "pom.yaml"]).expect(2).stdout;
         assert!(refused.starts_with("ours/product.yaml:3:") && refused.contains(expected), "{line}: {refused}");
     }
-}
-
-#[test]
-fn status_command_sends_one_request() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
-    env.run(&[&leader], &["status"]).expect(0);
-    env.run(&[&leader], &["status", "pom"]).expect(0);
-    assert_eq!(leader.state.lock().unwrap().queries, ["status ", "group pom"]);
 }
 
 #[test]

@@ -3,13 +3,9 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 
 use crate::{
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
+    coordinator::{CliFixture, CliTestEnv},
     documents,
 };
-
-fn state_with_run_views(views: Vec<baton_status::view::RunView>) -> MockCoordinatorState {
-    MockCoordinatorState { views, ..MockCoordinatorState::default() }
-}
 
 #[test]
 fn watch_exit_code_reflects_run_state() {
@@ -21,28 +17,25 @@ fn watch_exit_code_reflects_run_state() {
         (documents::waiting(), 3),
         (documents::unknown(), 3),
     ] {
-        let leader = MockCoordinator::start(&env, state_with_run_views(vec![documents::running(), view]));
+        let leader = env.coordinator(|state| state.views = vec![documents::running(), view]);
         let stderr = env.run(&[&leader], &["watch", "pom-17"]).expect(code).stderr;
         // Piped output does not list the commands that continue a stopped run, so stderr refers the user to `baton
         // show`.
         assert_eq!(stderr.contains("\"baton show pom-17\" to see the available commands."), code == 3, "{stderr}");
     }
-    let leader = MockCoordinator::start(&env, state_with_run_views(vec![documents::running(), documents::skipped()]));
+    let leader = env.coordinator(|state| state.views = vec![documents::running(), documents::skipped()]);
     let lines = env.run(&[&leader], &["watch", "pom-17", "-o", "json"]).expect(0).stdout;
     let phases: Vec<serde_json::Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(phases.iter().map(|view| view["phase"].as_str().unwrap()).collect::<Vec<_>>(), ["running", "succeeded"]);
-    let empty = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let empty = env.coordinator(|_| {});
     env.run(&[&empty], &["watch", "pom-99"]).expect(4);
 }
 
 #[test]
 fn watch_survives_leader_failure() {
     let env = CliTestEnv::new();
-    let mut old = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
-    let new = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { redirect_to: Some(Some(old.address.clone())), ..MockCoordinatorState::default() },
-    );
+    let mut old = env.coordinator(|state| state.views = vec![documents::running()]);
+    let new = env.coordinator(|state| state.redirect_to = Some(Some(old.address.clone())));
     let mut watching = env.command(&[&new, &old], &["watch", "pom-17"]).spawn().unwrap();
     let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().ends_with("pom-17 is running")));
@@ -63,9 +56,8 @@ fn watch_survives_leader_failure() {
 
 #[test]
 fn ctrl_c_stops_watching_without_affecting_run() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
-    let mut watching = env.command(&[&leader], &["watch", "pom-17"]).spawn().unwrap();
+    let cli = CliFixture::with(|state| state.views = vec![documents::running()]);
+    let mut watching = cli.command(&["watch", "pom-17"]).spawn().unwrap();
     let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().ends_with("pom-17 is running")));
     let interrupt = std::process::Command::new("kill").args(["-INT", &watching.id().to_string()]).status().unwrap();
@@ -74,7 +66,7 @@ fn ctrl_c_stops_watching_without_affecting_run() {
     let mut stderr = String::new();
     watching.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
     assert_eq!(stderr, "Stopped watching; pom-17 continues. Watch it again with \"baton watch pom-17\".\n");
-    assert!(leader.state.lock().unwrap().acts.is_empty());
+    assert!(cli.state().acts.is_empty());
 }
 
 mod slow {
@@ -83,7 +75,7 @@ mod slow {
     #[test]
     fn watch_reports_lost_coordinators_as_connection_error_not_run_failure() {
         let env = CliTestEnv::new();
-        let mut only = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
+        let mut only = env.coordinator(|state| state.views = vec![documents::running()]);
         let mut watching = env.command(&[&only], &["watch", "pom-17", "--timeout", "10s"]).spawn().unwrap();
         let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap().ends_with("pom-17 is running")));

@@ -6,10 +6,7 @@ use std::{
     process::{Child, Command},
 };
 
-use crate::{
-    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
-    documents,
-};
+use crate::{coordinator::CliFixture, documents};
 
 /// A running `baton web` process, killed on drop.
 struct WebProcess(Child);
@@ -42,12 +39,8 @@ impl WebProcess {
 
 #[test]
 fn web_console_serves_coordinator_data_at_printed_url() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { runs: vec![documents::halted()], ..MockCoordinatorState::default() },
-    );
-    let (_web, host, login_path) = WebProcess::start(env.command(&[&leader], &["web", "--no-open", "--read-only"]));
+    let cli = CliFixture::with(|state| state.runs = vec![documents::halted()]);
+    let (_web, host, login_path) = WebProcess::start(cli.command(&["web", "--no-open", "--read-only"]));
     let redirect = get(&host, &login_path);
     let base =
         redirect.lines().find_map(|line| line.strip_prefix("location: ")).unwrap_or_else(|| panic!("{redirect}"));
@@ -56,48 +49,42 @@ fn web_console_serves_coordinator_data_at_printed_url() {
     assert!(run.contains("SYNCHRONIZING") && run.contains("This console is read-only"), "{run}");
     // Expect four queries. The overview page fetches the status, and then the run `pom-17` because the most severe
     // alert refers to it. The run page fetches `pom-17` again, and its group.
-    assert_eq!(leader.state.lock().unwrap().queries, ["status ", "run pom-17", "run pom-17", "group pom"]);
+    assert_eq!(cli.state().queries, ["status ", "run pom-17", "run pom-17", "group pom"]);
 }
 
 #[test]
 fn run_report_includes_steps_and_active_alerts() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { runs: vec![documents::halted()], ..MockCoordinatorState::default() },
-    );
-    let report = env.run(&[&leader], &["report", "pom-17"]).expect(0).stdout;
+    let cli = CliFixture::with(|state| state.runs = vec![documents::halted()]);
+    let report = cli.run(&["report", "pom-17"]).expect(0).stdout;
     for expected in ["<title>Report of pom-17</title>", "Move the availability group", "no coordinator can reach db1"] {
         assert!(report.contains(expected), "no {expected:?} in\n{report}");
     }
-    env.run(&[&leader], &["report", "pom-17", "--to", "run.html"]).expect(0);
-    assert_eq!(std::fs::read_to_string(env.path().join("run.html")).unwrap(), report);
-    let refused = env.run(&[&leader], &["report", "pom-17", "--to", "none/run.html"]).expect(2);
+    cli.run(&["report", "pom-17", "--to", "run.html"]).expect(0);
+    assert_eq!(std::fs::read_to_string(cli.path().join("run.html")).unwrap(), report);
+    let refused = cli.run(&["report", "pom-17", "--to", "none/run.html"]).expect(2);
     assert!(refused.stderr.starts_with("BTN-0810 cannot write none/run.html: "), "{}", refused.stderr);
 }
 
 #[test]
 fn quarterly_report_covers_requested_groups() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
-    let output = env.run(&[&leader], &["report", "--quarter", "2026-Q4", "pom", "dm"]).expect(0).stdout;
+    let cli = CliFixture::new();
+    let output = cli.run(&["report", "--quarter", "2026-Q4", "pom", "dm"]).expect(0).stdout;
     let expected = "2026-Q4
 GROUP  RUNS         MOVES        DOWNTIME                                           DATA LOSS  NEXT DRILL
 pom    3, 1 failed  2, 1 forced  at most 42.0s in pom-17, possibly longer than 40s  unknown    overdue since 2026-11-20
 ";
     assert_eq!(output, expected);
-    let document = env.run(&[&leader], &["report", "--quarter", "2026-Q4", "-o", "json"]).expect(0).stdout;
+    let document = cli.run(&["report", "--quarter", "2026-Q4", "-o", "json"]).expect(0).stdout;
     assert!(document.contains("\"lasted\": \"42s\""), "{document}");
-    assert_eq!(leader.state.lock().unwrap().queries, ["quarter 2026-Q4 pom dm", "quarter 2026-Q4"]);
+    assert_eq!(cli.state().queries, ["quarter 2026-Q4 pom dm", "quarter 2026-Q4"]);
     for wrong in [&["report"][..], &["report", "pom"], &["report", "pom-1", "pom-2"], &["report", "--quarter", "Q4"]] {
-        env.run(&[&leader], wrong).expect(2);
+        cli.run(wrong).expect(2);
     }
 }
 
 #[test]
 fn web_console_reports_port_in_use() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let cli = CliFixture::new();
     let occupied = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = occupied.local_addr().unwrap();
     let (port, address) = (taken.port().to_string(), taken.to_string());
@@ -106,7 +93,7 @@ fn web_console_reports_port_in_use() {
         // `--listen` cannot be combined with `--port`, so this error message must suggest changing `--listen`.
         (&["--wall", "--listen", address.as_str()], "Pass --listen a local address"),
     ] {
-        let refused = env.run(&[&leader], &[&["web", "--no-open"][..], options].concat()).expect(2).stderr;
+        let refused = cli.run(&[&["web", "--no-open"][..], options].concat()).expect(2).stderr;
         let is_named = refused.contains(&format!("BTN-0285 cannot listen on {taken}"));
         assert!(is_named && refused.contains(remedy), "{refused}");
     }
@@ -114,9 +101,8 @@ fn web_console_reports_port_in_use() {
 
 #[test]
 fn public_status_page_is_served_without_login() {
-    let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
-    let (_web, host, path) = WebProcess::start(env.command(&[&leader], &["web", "--no-open", "--wall"]));
+    let cli = CliFixture::new();
+    let (_web, host, path) = WebProcess::start(cli.command(&["web", "--no-open", "--wall"]));
     let wall = get(&host, &path);
     assert!(path == "/" && wall.contains("pom-17 is halted") && !wall.contains("ana"), "{wall}");
 }
