@@ -5,6 +5,7 @@ use baton_model::{audit::AuditRecord, digest::Digest};
 use crate::{
     baton::run,
     coordinator::{CliFixture, CliTestEnv},
+    text::assert_contains,
 };
 
 /// Builds an audit trail with `lines` lines. Returns two lists: the text of each line, and the head of the hash chain
@@ -82,9 +83,7 @@ fn audit_export_fails_when_first_lines_are_missing() {
     let cli = CliFixture::with(|state| (state.audit, state.audit_lines_lost) = (lines, 2));
     let failed = cli.run(&["audit", "export"]).expect(1);
     assert_eq!(failed.stdout.lines().count(), 3, "the remaining lines are printed");
-    for part in ["BTN-0819 ", "lines 1 to 2 are missing", "--from 3"] {
-        assert!(failed.stderr.contains(part), "{}", failed.stderr);
-    }
+    assert_contains(&failed.stderr, &["BTN-0819 ", "lines 1 to 2 are missing", "--from 3"]);
     assert_eq!(cli.run(&["audit", "export", "--from", "3"]).expect(0).stdout, failed.stdout);
 }
 

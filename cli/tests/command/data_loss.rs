@@ -1,6 +1,6 @@
 //! Tests how data-loss estimates are displayed, and that a run that can lose data starts only with explicit acceptance.
 
-use baton_cli::output::{data_loss, groups, plan, run, style::OutputStyle};
+use baton_cli::output::{data_loss, groups, plan, run};
 use baton_model::{
     data_loss::{
         DataLossAcceptance, DataLossEstimate, FailoverHosts, GroupSamples, HostSamples, TimestampedHostSample,
@@ -12,11 +12,12 @@ use baton_model::{
 use baton_status::view::{PlanView, RunView, SystemStatusView};
 use serde_json::{Value, json};
 
-use crate::{clusters, coordinator::CliFixture, documents};
-
-fn style() -> OutputStyle {
-    OutputStyle { width: 100, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC }
-}
+use crate::{
+    clusters,
+    coordinator::CliFixture,
+    documents,
+    text::{assert_contains, style},
+};
 
 fn row(name: &str, replica: &str, local: bool, log: &str, commit: &str) -> Value {
     json!({
@@ -189,10 +190,7 @@ fn wrong_group_in_accept_data_loss_flag_is_always_rejected() {
     let cli = CliFixture::with_plan(documents::plan(RunbookKind::Forced));
     let failover = |option: &str| cli.run(&["failover", "pom", "--yes", option]);
     let refused = failover("--accept-data-loss=whatever").expect(5).stderr;
-    assert!(
-        refused.contains("BTN-0171") && refused.contains("expected the group name \"pom\", got \"whatever\""),
-        "{refused}"
-    );
+    assert_contains(&refused, &["BTN-0171", "expected the group name \"pom\", got \"whatever\""]);
     assert!(cli.state().starts.is_empty());
     failover("--accept-data-loss=pom").expect(0);
     // If the plan cannot lose data, `--accept-data-loss` is accepted without a group name, even when there is no

@@ -7,7 +7,7 @@ use baton_model::{
     outcome::Fault,
 };
 
-use crate::{baton::CliProcessOutput, coordinator::CliFixture};
+use crate::{baton::CliProcessOutput, coordinator::CliFixture, text::assert_contains};
 
 const ORDERS: &str = "# Written by \"baton init\". \"baton product show postgresql@3\" lists all settings.
 group: orders
@@ -190,11 +190,9 @@ fn servers_without_debian_tools_get_directory_and_service() {
     let test = InitTest::new(hosts.clone());
     test.init(&[]).expect(0);
     let file = test.read("orders.yaml");
-    for line in
-        ["server: { data: /srv/pg/a, service: postgresql-15 }", "process_match: /srv/pg/a", "bin_dir: /usr/pgsql"]
-    {
-        assert!(file.contains(line), "{file}");
-    }
+    let expected =
+        ["server: { data: /srv/pg/a, service: postgresql-15 }", "process_match: /srv/pg/a", "bin_dir: /usr/pgsql"];
+    assert_contains(&file, &expected);
 
     hosts[1].postgresql[0].data = "/srv/pg/b".to_owned();
     let test = InitTest::new(hosts);

@@ -5,7 +5,7 @@ use std::fs;
 use baton_model::discovery::{DiscoveryResponse, HostDiscovery};
 use serde_json::{Value, json};
 
-use crate::coordinator::CliFixture;
+use crate::{coordinator::CliFixture, text::assert_contains};
 
 /// The host, a text that identifies the query, and the data of its action.
 type Script = Vec<(&'static str, &'static str, Value)>;
@@ -41,15 +41,14 @@ fn set_option_selects_one_of_several_availability_groups() {
 
     let arguments = ["genesys-framework", "db1=db1.example.com", "db2", "--set", "ag=B", "--connection", "tls=trust"];
     let (_, file) = init(two_availability_groups(), &arguments, 0);
-    for text in [
+    let expected = [
         "primary: db2\n",
         "      database: db1\n",
         "      dns_name: db1.example.com\n      instance: DB1\n      backups: \"D:\\\\Backup\\\\\"\n",
         "  databases: [\"$${b}\"]  # discovered on db2\n",
         "connections:\n  db1: { tls: trust }\n",
-    ] {
-        assert!(file.contains(text), "no {text:?} in {file}");
-    }
+    ];
+    assert_contains(&file, &expected);
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod coordinator;
 mod documents;
 mod clusters;
 mod situations;
+mod text;
 
 mod help;
 mod messages;

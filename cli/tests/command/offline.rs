@@ -2,7 +2,10 @@
 
 use baton_platform::{ca::EnrollmentInvitation, identity::read_certificate};
 
-use crate::baton::{command, run, run_to_completion};
+use crate::{
+    baton::{command, run, run_to_completion},
+    text::assert_contains,
+};
 
 const RUNBOOK: &str = "runbook: switchover\ndescription: Move it\nkind: planned\nsteps:\n  - name: Stop\n    on: old.database\n    service.stop: { name: POM }\n  - role.transfer: {}\n";
 const GROUP: &str = "group: pom\nmembers:\n  db1: { hosts: { database: db1 } }\n  db2: { hosts: { database: db2 } }\nprimary: db1\nhosts:\n  db1: { address: 127.0.0.1 }\n  db2: { address: 127.0.0.2 }\nrunbooks:\n  switchover: books/switchover.yaml\n";
@@ -107,11 +110,7 @@ fn check_command_accepts_utf16_but_reports_invalid_utf8() {
     let directory = files(RUNBOOK);
     std::fs::write(directory.path().join("pom.yaml"), doubtful).unwrap();
     let output = run(directory.path(), &["check", "pom.yaml"]).expect(0).stderr;
-    assert!(
-        output.contains("warning: pom.yaml:8:19: BTN-0021 ")
-            && output.contains(": BTN-0020 3.10 is parsed as a number"),
-        "{output}"
-    );
+    assert_contains(&output, &["warning: pom.yaml:8:19: BTN-0021 ", ": BTN-0020 3.10 is parsed as a number"]);
     assert!(output.ends_with("2 files checked, 2 warnings\n"), "{output}");
 }
 

@@ -16,16 +16,10 @@ use baton_status::view::{
 };
 use serde_json::{Value, json};
 
-use crate::{baton, documents};
+use crate::{baton, documents, text::assert_contains};
 
 fn style() -> OutputStyle {
     OutputStyle { width: OutputStyle::UNLIMITED_WIDTH, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC }
-}
-
-#[track_caller]
-fn assert_contains(output: &str, expected: &[&str]) {
-    let missing: Vec<_> = expected.iter().filter(|text| !output.contains(**text)).collect();
-    assert!(missing.is_empty(), "no {missing:?} in\n{output}");
 }
 
 /// A plan whose steps 1, 2.1 and 2.2 are all refused for one reason.

@@ -22,11 +22,8 @@ use baton_status::{
 use crate::{
     clusters::{cluster_view, group_view, with_alerts},
     documents,
+    text::{assert_contains, style},
 };
-
-fn style() -> OutputStyle {
-    OutputStyle { width: 100, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC }
-}
 
 fn tree_of(view: &RunView) -> String {
     tree::render(&tree::RunTreeRenderInput { view, now: view.now, height: None, notice: None }, &style())
@@ -163,14 +160,13 @@ fn show_command_lists_run_inputs_overrides_and_history() {
         ChangeAuthor { who: baton_model::author::ChangeActor::Agent("db2".parse().unwrap()), ..documents::ana(72, "") };
     view.history.push(ChangeHistoryEntry { author: ended, what: "halted: step 2 failed on db2".into() });
     let output = run::show(&view, &style());
-    for expected in [
+    let expected = [
         "\ninput     copy = false\noverride  window, reason: the manager said so\n",
         // The last history entry was caused by a report from the agent on db2. It must still be attributed to the run
         // (`pom-17`), not to that agent.
         "2026-11-21 03:01:12  pom-17  halted: step 2 failed on db2\n",
-    ] {
-        assert!(output.contains(expected), "no {expected:?} in\n{output}");
-    }
+    ];
+    assert_contains(&output, &expected);
 }
 
 #[test]
@@ -421,14 +417,13 @@ fn status_shows_each_runbooks_readiness_with_time_and_reason() {
         status(&group)
     );
     let output = groups::group(&with_alerts(group), &OutputStyle { width: OutputStyle::UNLIMITED_WIDTH, ..style() });
-    for line in [
+    let expected = [
         "!  not ready: switchover: precheck \"Login\" does not hold: on db1 is needed: a row (BTN-0260)\n",
         "failover    yes          2026-11-21 03:00  Is it gone; Nobody answers\n",
         "rejoin      not checked  2026-11-21 03:00  it asks for member\n",
         "switchover  no           2026-11-21 03:00  BTN-0260 precheck \"Login\" does not hold: on db1 is needed: a row. Make it\n",
-    ] {
-        assert!(output.contains(line), "no {line:?} in\n{output}");
-    }
+    ];
+    assert_contains(&output, &expected);
 }
 
 #[test]

@@ -3,17 +3,13 @@
 
 use baton_model::plan::RunbookKind;
 
-use crate::{coordinator::CliFixture, documents};
+use crate::{coordinator::CliFixture, documents, text::assert_contains};
 
 #[test]
 fn non_interactive_start_requires_yes_flag() {
     let cli = CliFixture::with_plan(documents::plan(RunbookKind::Planned));
     let refused = cli.run(&["switchover", "pom", "--to", "db2"]).expect(5);
-    assert!(
-        refused.stderr.contains("BTN-0807") && refused.stderr.contains("db2 becomes primary"),
-        "{}",
-        refused.stderr
-    );
+    assert_contains(&refused.stderr, &["BTN-0807", "db2 becomes primary"]);
     assert!(refused.stderr.contains("point of no return"), "the plan was shown\n{}", refused.stderr);
     // With JSON output, stderr contains only the JSON error, and the plan is not printed.
     let refused = cli.run(&["switchover", "pom", "--to", "db2", "--output", "json"]).expect(5);

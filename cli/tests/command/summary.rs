@@ -2,7 +2,7 @@
 
 use baton_cli::{
     doctor::DoctorReport,
-    output::{doctor, style::OutputStyle, summary},
+    output::{doctor, summary},
 };
 use baton_model::{
     assignment::ComponentHealth, notifications::NotificationSeverity, plan::RunbookKind, time::TimeSpan,
@@ -12,11 +12,13 @@ use baton_status::{
     view::{ExpectedDowntimeReason, ExternalMonitorHeartbeatView, GroupView, LastPrimaryChangeView, SystemStatusView},
 };
 
-use crate::{clusters::cluster_view, coordinator::CliFixture, rendering::notices_view, situations};
-
-fn style() -> OutputStyle {
-    OutputStyle { width: 100, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC }
-}
+use crate::{
+    clusters::cluster_view,
+    coordinator::CliFixture,
+    rendering::notices_view,
+    situations,
+    text::{assert_contains, style},
+};
 
 fn status_of(groups: Vec<GroupView>) -> SystemStatusView {
     let mut cluster = cluster_view();
@@ -96,9 +98,7 @@ fn failing_rejoin_adds_one_notification_with_its_error() {
     group.repairs[0].attempts = serde_json::from_value(attempts).unwrap();
 
     let text = summary::group(&group, &style());
-    for fact in ["will retry the rejoin of db1", "baton show orders-6", "no such library"] {
-        assert!(text.contains(fact), "no {fact:?} in {text}");
-    }
+    assert_contains(&text, &["will retry the rejoin of db1", "baton show orders-6", "no such library"]);
     let mut keys = notified(group);
     keys.sort();
     assert_eq!(keys, ["orders/failover/orders-2", "orders/repair/rejoin/db1"]);

@@ -6,7 +6,7 @@ use std::{
     process::{Child, Command},
 };
 
-use crate::{coordinator::CliFixture, documents};
+use crate::{coordinator::CliFixture, documents, text::assert_contains};
 
 /// A running `baton web` process, killed on drop.
 struct WebProcess(Child);
@@ -56,9 +56,8 @@ fn web_console_serves_coordinator_data_at_printed_url() {
 fn run_report_includes_steps_and_active_alerts() {
     let cli = CliFixture::with(|state| state.runs = vec![documents::halted()]);
     let report = cli.run(&["report", "pom-17"]).expect(0).stdout;
-    for expected in ["<title>Report of pom-17</title>", "Move the availability group", "no coordinator can reach db1"] {
-        assert!(report.contains(expected), "no {expected:?} in\n{report}");
-    }
+    let expected = ["<title>Report of pom-17</title>", "Move the availability group", "no coordinator can reach db1"];
+    assert_contains(&report, &expected);
     cli.run(&["report", "pom-17", "--to", "run.html"]).expect(0);
     assert_eq!(std::fs::read_to_string(cli.path().join("run.html")).unwrap(), report);
     let refused = cli.run(&["report", "pom-17", "--to", "none/run.html"]).expect(2);
