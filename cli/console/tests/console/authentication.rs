@@ -4,13 +4,12 @@ use axum::{
     body::Body,
     http::{Request, StatusCode, header},
 };
-use baton_platform::identity::OperatorRole;
 
-use crate::browser::{HOST, TestBrowser, page_context};
+use crate::browser::{HOST, TestBrowser, operator_context};
 
 #[tokio::test]
 async fn reused_login_url_is_rejected_with_warning() {
-    let browser = TestBrowser::new(page_context(OperatorRole::Operator));
+    let browser = TestBrowser::new(operator_context());
     // A prefetch does not consume the login URL.
     let prefetch =
         Request::get(browser.login_path.as_str()).header(header::HOST, HOST).header("sec-purpose", "prefetch");
@@ -20,9 +19,9 @@ async fn reused_login_url_is_rejected_with_warning() {
     let redirect = browser.get(&browser.login_path).await.expect(StatusCode::SEE_OTHER);
     let page = browser.get(redirect.header(header::LOCATION)).await.expect(StatusCode::OK);
     assert!(page.body.contains("Proactive Outreach Manager"));
-    assert!(browser.backend.0.lock().unwrap().messages.is_empty());
+    assert!(browser.state().messages.is_empty());
     let gone = browser.get(&browser.login_path).await.expect(StatusCode::GONE).body;
-    let messages = browser.backend.0.lock().unwrap().messages.join("\n");
+    let messages = browser.state().messages.join("\n");
     // Opening the login URL a second time must warn that someone else has access. An intruder may have used the URL
     // first, in which case the real operator sees this response.
     assert!(gone.starts_with("BTN-0280 ") && gone.contains("someone else has"), "{gone}");
@@ -34,14 +33,14 @@ async fn reused_login_url_is_rejected_with_warning() {
 
 #[tokio::test]
 async fn request_without_secret_key_or_with_unexpected_host_header_is_rejected() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     // Login URLs start with `/once/`. The console must not accept `once` in place of its secret key.
     let under_once = ["/once", "/once/", "/once/run/pom-17", "/once/group/pom", "/once/live/groups", "/once/0/hosts"];
     for path in ["/", "/favicon.ico", "/0/", "/run/pom-17", "/once/0"].into_iter().chain(under_once) {
         assert!(browser.get(path).await.expect(StatusCode::NOT_FOUND).body.starts_with("BTN-0283 "), "{path}");
     }
     browser.post("/once/run/pom-17/say", &[("word", "verb=retry")]).await.expect(StatusCode::NOT_FOUND);
-    assert!(browser.backend.0.lock().unwrap().acts.is_empty());
+    assert!(browser.state().acts.is_empty());
     // A missing page has a back link and no live updates.
     let absent = ["/nothing", "/run/pom", "/run/pom-99", "/group/none", "/group/pom/plan/none", "/help/BTN-9999"];
     for path in absent.into_iter().chain(["/live/nothing"]) {
@@ -55,7 +54,7 @@ async fn request_without_secret_key_or_with_unexpected_host_header_is_rejected()
 
 #[tokio::test]
 async fn http_get_on_form_submission_url_redirects_to_related_page() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     for (address, page) in [("", "/"), ("/start", "/"), ("/run/pom-17/say", "/run/pom-17")] {
         let redirect = browser.get(&format!("{base}{address}")).await.expect(StatusCode::SEE_OTHER);
         assert_eq!(redirect.header(header::LOCATION), format!("{base}{page}"));
@@ -64,7 +63,7 @@ async fn http_get_on_form_submission_url_redirects_to_related_page() {
 
 #[tokio::test]
 async fn responses_forbid_external_resources_and_caching() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     for path in ["/", "/run/pom-17", "/baton.css", "/baton.js", "/nothing"] {
         let response = browser.get(&format!("{base}{path}")).await;
         assert!(response.header(header::CONTENT_SECURITY_POLICY).starts_with("default-src 'none'; "), "{path}");

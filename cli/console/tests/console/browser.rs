@@ -1,6 +1,6 @@
 //! A minimal test browser and a mock console backend.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
 use axum::{
@@ -155,6 +155,10 @@ pub fn page_context(role: OperatorRole) -> PageRenderContext {
     }
 }
 
+pub fn operator_context() -> PageRenderContext {
+    page_context(OperatorRole::Operator)
+}
+
 pub struct TestHttpResponse {
     pub status: StatusCode,
     pub headers: axum::http::HeaderMap,
@@ -214,6 +218,14 @@ impl TestBrowser {
         let redirect = browser.get(&browser.login_path).await.expect(StatusCode::SEE_OTHER);
         let base = redirect.header(header::LOCATION).trim_end_matches('/').to_owned();
         (browser, base)
+    }
+
+    pub async fn operator() -> (Self, String) {
+        Self::logged_in(operator_context()).await
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, MockConsoleBackendState> {
+        self.backend.0.lock().unwrap()
     }
 
     /// Makes the plan's target the group's standby, which the plan page selects.

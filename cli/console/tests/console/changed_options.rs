@@ -1,10 +1,9 @@
 //! Tests that a start with other options than those of the displayed plan starts nothing.
 
 use axum::http::StatusCode;
-use baton_platform::identity::OperatorRole;
 
 use crate::{
-    browser::{TestBrowser, page_context},
+    browser::TestBrowser,
     text::{assert_contains, extract_text},
 };
 
@@ -12,7 +11,7 @@ const CHANGED: &str = "the options differ from those of the plan that was shown"
 
 /// The switchover has an input of each type.
 async fn browser_with_inputs() -> (TestBrowser, String) {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     let inputs = r#"{
         "verify": { "type": "boolean", "default": true },
         "mode": { "type": "choice", "choices": ["fast", "safe"], "default": "safe" },
@@ -20,14 +19,14 @@ async fn browser_with_inputs() -> (TestBrowser, String) {
         "tables": { "type": "list", "default": ["calls"] },
         "note": { "type": "string" }
     }"#;
-    browser.backend.0.lock().unwrap().status.groups[0].runbooks[0].inputs = serde_json::from_str(inputs).unwrap();
+    browser.state().status.groups[0].runbooks[0].inputs = serde_json::from_str(inputs).unwrap();
     browser.plan_for_standby();
     (browser, base)
 }
 
 #[track_caller]
 fn assert_nothing_started(browser: &TestBrowser) {
-    let state = browser.backend.0.lock().unwrap();
+    let state = browser.state();
     assert!(state.starts.is_empty() && state.acts.is_empty() && state.site_starts.is_empty());
 }
 
@@ -42,7 +41,7 @@ async fn start_with_a_new_time_shows_the_scheduled_plan() {
     assert_nothing_started(&browser);
 
     browser.press(&page, "Schedule switchover for 2100-01-01 02:00", &[]).await.expect(StatusCode::SEE_OTHER);
-    let state = browser.backend.0.lock().unwrap();
+    let state = browser.state();
     assert_eq!((state.acts[0].reason.as_str(), state.starts.len()), ("patching", 0));
 }
 

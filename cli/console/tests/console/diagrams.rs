@@ -10,7 +10,6 @@ use baton_model::{
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, StandbyPromotionReadiness},
     time::TimeSpan,
 };
-use baton_platform::identity::OperatorRole;
 use baton_status::view::{
     ClientEndpointKind, ClientEndpointView, GroupView, HostView, MemberView, RunView, StepDisplayState,
     SystemStatusView, TaskDisplayState, UnexpectedPrimaryView,
@@ -18,22 +17,22 @@ use baton_status::view::{
 use serde_json::json;
 
 use crate::{
-    browser::page_context,
+    browser::operator_context,
     clusters,
     documents::{self, at},
     text::{assert_contains, extract_text},
 };
 
 fn document(body: &PageBody) -> String {
-    render_document(body, None, &page_context(OperatorRole::Operator))
+    render_document(body, None, &operator_context())
 }
 
 fn group_page(group: &GroupView) -> String {
-    document(&group::render(group, &[], None, &page_context(OperatorRole::Operator)))
+    document(&group::render(group, &[], None, &operator_context()))
 }
 
 fn run_page(run: &RunView, group: &GroupView, query: &str) -> String {
-    document(&run::render(run, Some(group), &PageQuery::parse(query), &page_context(OperatorRole::Operator)))
+    document(&run::render(run, Some(group), &PageQuery::parse(query), &operator_context()))
 }
 
 fn host(name: String) -> HostView {
@@ -195,7 +194,7 @@ fn markup_stays_text_in_every_diagram() {
         group_page(&group),
         run_page(&run, &group, ""),
         report::render_document(&run, &group, &[], &jiff::tz::TimeZone::UTC),
-        document(&overview::render(&status, None, &page_context(OperatorRole::Operator))),
+        document(&overview::render(&status, None, &operator_context())),
     ] {
         assert!(!page.contains("<img") && page.contains("&quot;&gt;&lt;img"), "{page}");
     }

@@ -1,21 +1,20 @@
 //! Tests the controls for schedules, drills and automatic failover.
 
 use axum::http::{StatusCode, header};
-use baton_platform::identity::OperatorRole;
 use serde_json::json;
 
-use crate::browser::{TestBrowser, page_context};
+use crate::browser::TestBrowser;
 
 #[tokio::test]
 async fn start_time_schedules_the_displayed_plan() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     browser.plan_for_standby();
     let plan = format!("{base}/group/pom/plan/switchover");
     let page = browser.get(&format!("{plan}?at=2100-01-01T00:00")).await.expect(StatusCode::OK);
     assert!(page.body.contains("Schedule switchover for 2100-01-01 00:00"), "{}", page.body);
     let response = browser.press(&page, "Schedule switchover", &[("reason", "patching")]).await;
     assert_eq!(response.header(header::LOCATION), format!("{base}/group/pom"));
-    let state = browser.backend.0.lock().unwrap();
+    let state = browser.state();
     let [command] = state.acts.as_slice() else { panic!("{:?}", state.acts) };
     let request = command.start.as_ref().and_then(|start| start.plan.as_ref()).unwrap();
     assert_eq!(
@@ -27,14 +26,14 @@ async fn start_time_schedules_the_displayed_plan() {
 
 #[tokio::test]
 async fn drill_page_starts_a_drill_instead_of_a_run() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
-    browser.backend.0.lock().unwrap().status.groups[0].tests.drill_schedule =
+    let (browser, base) = TestBrowser::operator().await;
+    browser.state().status.groups[0].tests.drill_schedule =
         serde_json::from_value(json!({ "every": "90d", "window": "nights" })).unwrap();
     let link = format!("{base}/group/pom/plan/switchover?drill=1");
     assert!(browser.get(&format!("{base}/group/pom")).await.body.contains(&link));
     let page = browser.get(&link).await.expect(StatusCode::OK);
     browser.press(&page, "Start the drill", &[("reason", "audit")]).await;
-    let state = browser.backend.0.lock().unwrap();
+    let state = browser.state();
     let [command] = state.acts.as_slice() else { panic!("{:?}", state.acts) };
     assert_eq!([&command.verb, &command.guard, &command.group, &command.reason], ["drill", "start", "pom", "audit"]);
     assert!(command.start.is_some() && state.starts.is_empty());
@@ -42,9 +41,9 @@ async fn drill_page_starts_a_drill_instead_of_a_run() {
 
 #[tokio::test]
 async fn only_the_displayed_scheduled_run_is_cancelled() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     let schedule = |at: Option<u64>| {
-        let mut state = browser.backend.0.lock().unwrap();
+        let mut state = browser.state();
         let view = |at| json!({ "group": "pom", "runbook": "switchover", "at": at, "by": state.run.summary.started });
         state.status.groups[0].booking = at.map(|at| serde_json::from_value(view(at)).unwrap());
     };
@@ -59,9 +58,6 @@ async fn only_the_displayed_scheduled_run_is_cancelled() {
     ] {
         schedule(at);
         browser.post(&path, &form).await.expect(status);
-        assert_eq!(
-            browser.backend.0.lock().unwrap().acts.iter().filter(|sent| sent.verb == "unbook").count(),
-            commands
-        );
+        assert_eq!(browser.state().acts.iter().filter(|sent| sent.verb == "unbook").count(), commands);
     }
 }

@@ -23,12 +23,12 @@ use baton_status::{
 };
 
 use crate::{
-    browser::{TestBrowser, page_context},
+    browser::{TestBrowser, operator_context, page_context},
     clusters, documents, situations, text,
 };
 
 pub fn render_text(body: &PageBody) -> String {
-    text::extract_text(&render_document(body, None, &page_context(OperatorRole::Operator)))
+    text::extract_text(&render_document(body, None, &operator_context()))
 }
 
 fn render_run(view: &RunView, context: &PageRenderContext) -> String {
@@ -37,7 +37,7 @@ fn render_run(view: &RunView, context: &PageRenderContext) -> String {
 
 #[test]
 fn group_page_tells_the_incident_and_offers_no_second_failover() {
-    let render = |view: &GroupView| render_text(&group::render(view, &[], None, &page_context(OperatorRole::Operator)));
+    let render = |view: &GroupView| render_text(&group::render(view, &[], None, &operator_context()));
     let page = render(&situations::named("failing over"));
     assert!(page.contains("failing over from db1 to db2") && page.contains("none needed"), "{page}");
     assert!(!page.contains("Forced failover") && !page.contains("Disarmed"), "{page}");
@@ -50,7 +50,7 @@ fn group_page_tells_the_incident_and_offers_no_second_failover() {
 /// `tests/long web` sets `BATON_SITUATIONS`, and opens the saved pages in a browser.
 #[test]
 fn pages_lead_with_the_incident_of_each_situation() {
-    let context = page_context(OperatorRole::Operator);
+    let context = operator_context();
     for (name, view) in situations::all() {
         let status = SystemStatusView::new(clusters::cluster_view(), vec![view.clone()]);
         let pages = [
@@ -78,7 +78,7 @@ fn pages_lead_with_the_incident_of_each_situation() {
 
 #[tokio::test]
 async fn navigation_tabs_and_error_help_pages_render() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     for (path, expected) in [
         ("runs", "\npom-17\npom\nswitchover"),
         ("hosts", "db1 db1.example.org\n[crit]Unreachable"),
@@ -100,10 +100,10 @@ async fn navigation_tabs_and_error_help_pages_render() {
 
 #[tokio::test]
 async fn page_load_retries_once_before_reporting_unreachable_coordinators() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
-    browser.backend.0.lock().unwrap().status_failures = 1;
+    let (browser, base) = TestBrowser::operator().await;
+    browser.state().status_failures = 1;
     browser.get(&format!("{base}/")).await.expect(StatusCode::OK);
-    browser.backend.0.lock().unwrap().status_failures = 2;
+    browser.state().status_failures = 2;
     let page = browser.get(&format!("{base}/")).await.expect(StatusCode::SERVICE_UNAVAILABLE).body;
     assert!(page.contains("no coordinator can be reached.") && page.contains("data-live="), "{page}");
 }
@@ -112,12 +112,9 @@ async fn page_load_retries_once_before_reporting_unreachable_coordinators() {
 fn overview_page_shows_groups_and_alerts() {
     let status = SystemStatusView::new(clusters::cluster_view(), vec![clusters::group_view()]);
     let run = documents::halted();
-    insta::assert_snapshot!(
-        "groups",
-        render_text(&overview::render(&status, Some(&run), &page_context(OperatorRole::Operator)))
-    );
+    insta::assert_snapshot!("groups", render_text(&overview::render(&status, Some(&run), &operator_context())));
     let nothing = SystemStatusView::new(clusters::cluster_view(), vec![]);
-    let calm = render_text(&overview::render(&nothing, None, &page_context(OperatorRole::Operator)));
+    let calm = render_text(&overview::render(&nothing, None, &operator_context()));
     text::assert_contains(&calm, &["No open alerts", "There are no groups yet"]);
 }
 
@@ -145,11 +142,7 @@ fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
     }];
     let render = |group: &GroupView| {
         let status = SystemStatusView::new(clusters::cluster_view(), vec![group.clone()]);
-        render_document(
-            &overview::render(&status, None, &page_context(OperatorRole::Operator)),
-            None,
-            &page_context(OperatorRole::Operator),
-        )
+        render_document(&overview::render(&status, None, &operator_context()), None, &operator_context())
     };
     let page = render(&group);
     assert!(page.contains("href=\"/KEY/group/pom/plan/switchover\">Plan switchover…</a>"), "{page}");
@@ -243,12 +236,7 @@ fn failover_drills_page_lists_least_recently_tested_runbook_first() {
     };
     // The runs are listed newest first. The rolled-back run must not count as a successful drill.
     let runs = [documents::rolled_back().summary, once("pom", 9), once("alone", 5), once("pom", 1)];
-    let page = render_text(&drills::render(
-        &[healthy_group(), older],
-        &runs,
-        documents::at(900),
-        &page_context(OperatorRole::Operator),
-    ));
+    let page = render_text(&drills::render(&[healthy_group(), older], &runs, documents::at(900), &operator_context()));
     let (first, second) = (page.find("03:05:00").unwrap(), page.find("03:09:00").unwrap());
     assert!(first < second && !page.contains("03:01:00"), "{page}");
 }
@@ -265,7 +253,7 @@ fn group_is_ready_only_after_a_check_has_passed() {
     group.members.push(standby);
     let render = |group: &GroupView| {
         let status = SystemStatusView::new(clusters::cluster_view(), vec![group.clone()]);
-        let context = page_context(OperatorRole::Operator);
+        let context = operator_context();
         (
             render_text(&overview::render(&status, None, &context)),
             text::extract_text(&wall::render_document(&wall::render(&status, &context), &context)),
@@ -291,15 +279,14 @@ fn run_report_lists_operator_decisions_and_embeds_json() {
     let (document, _) = document.split_once("</script>").unwrap();
     assert_eq!(serde_json::from_str::<RunView>(document).unwrap(), view);
     let page = text::extract_text(&file);
-    for expected in [
+    let expected = [
         "switchover of pom, db1 to db2: the role has not moved yet\n",
         "Downtime\nNot measured",
         "03:00:00 ana started switchover of pom: “patching”\n",
         "2 Move the availability group\ndb2 (2 attempts)\n[crit]Failed\n4 s\n",
         "Active alerts for pom\npom-17 (switchover) is halted: step 2 failed on db2, since 2026-11-21 03:01\n",
-    ] {
-        assert!(page.contains(expected), "no {expected:?} in\n{page}");
-    }
+    ];
+    text::assert_contains(&page, &expected);
 }
 
 #[test]
@@ -342,7 +329,7 @@ fn overview_merges_site_columns_when_there_are_too_many_sites() {
         member
     }));
     let status = SystemStatusView::new(clusters::cluster_view(), vec![group]);
-    let page = render_text(&overview::render(&status, None, &page_context(OperatorRole::Operator)));
+    let page = render_text(&overview::render(&status, None, &operator_context()));
     assert!(page.contains("\nPrimary\nReplication\nStandbys\n"), "{page}");
     assert!(page.contains("\n[warn]a detached\n[warn]b detached\n"), "{page}");
 }
@@ -350,8 +337,8 @@ fn overview_merges_site_columns_when_there_are_too_many_sites() {
 #[test]
 fn group_page_shows_members_runbooks_and_runs() {
     let (mut view, runs) = (clusters::group_view(), [documents::halted().summary, documents::rolled_back().summary]);
-    let page = render_text(&group::render(&view, &runs, None, &page_context(OperatorRole::Operator)));
-    for expected in [
+    let page = render_text(&group::render(&view, &runs, None, &operator_context()));
+    let expected = [
         "db1 db1 · north\n[standby]Standby\n– data movement paused on pomdb1",
         "db2 2 hosts · north\n[primary]Primary",
         "\nweb1\n[crit]Unreachable",
@@ -359,9 +346,8 @@ fn group_page_shows_members_runbooks_and_runs() {
         "Plan switchover…\nbaton plan pom switchover",
         "[pause]Halted",
         "[skipped]Rolled back",
-    ] {
-        assert!(page.contains(expected), "no {expected:?} in\n{page}");
-    }
+    ];
+    text::assert_contains(&page, &expected);
     view.open_run = None;
     let because = Fault::new("BTN-0260", "a login is missing on db1.", "Make it.");
     view.runbooks[0].ready = Some(RunbookReadinessView {
@@ -369,7 +355,7 @@ fn group_page_shows_members_runbooks_and_runs() {
         since: documents::at(0),
         left_out: vec!["p1 asks a person".into()],
     });
-    let page = render_text(&group::render(&view, &runs, None, &page_context(OperatorRole::Operator)));
+    let page = render_text(&group::render(&view, &runs, None, &operator_context()));
     text::assert_contains(&page, &["[warn]Not ready", "a login is missing on db1", "BTN-0260", "p1 asks a person"]);
 }
 
@@ -385,7 +371,7 @@ fn group_page_shows_remaining_lease_time_only_when_low() {
             &GroupView { lease: Some(lease), ..healthy_group() },
             &[],
             None,
-            &page_context(OperatorRole::Operator),
+            &operator_context(),
         ))
     };
     assert!(render(8_400).contains("\nLease held\nlasts 10 s\n"), "{}", render(8_400));
@@ -395,14 +381,14 @@ fn group_page_shows_remaining_lease_time_only_when_low() {
 
 #[test]
 fn halted_run_page_shows_cause_and_available_commands() {
-    insta::assert_snapshot!("run_halted", render_run(&documents::halted(), &page_context(OperatorRole::Operator)));
+    insta::assert_snapshot!("run_halted", render_run(&documents::halted(), &operator_context()));
 }
 
 #[test]
 fn forbidden_command_button_is_disabled_with_reason() {
     let mut view = documents::waiting();
     documents::offer(&mut view, [documents::offered_command("approve", " 5", "approve it, as somebody else than ana")]);
-    let (operator, approver) = (page_context(OperatorRole::Operator), page_context(OperatorRole::Approver));
+    let (operator, approver) = (operator_context(), page_context(OperatorRole::Approver));
     let page = render_run(&view, &operator);
     assert!(page.contains("than ana. Requires the approver role; your role is operator baton approve"), "{page}");
     assert!(render_run(&view, &approver).contains("than ana. baton approve"));
@@ -425,7 +411,7 @@ fn button_is_disabled_when_access_file_denies_its_command() {
 
 #[test]
 fn run_page_shows_current_primary_and_downtime() {
-    let render = |view: &RunView| render_run(view, &page_context(OperatorRole::Operator));
+    let render = |view: &RunView| render_run(view, &operator_context());
     let mut view = documents::transferred();
     let outage = Outage { from: documents::at(13), to: None, within: TimeSpan::from_secs(5) };
     view.outage = Some(outage);
@@ -438,7 +424,7 @@ fn run_page_shows_current_primary_and_downtime() {
 
 #[test]
 fn run_timeline_shows_when_primary_role_moved() {
-    let page = render_run(&documents::transferred(), &page_context(OperatorRole::Operator));
+    let page = render_run(&documents::transferred(), &operator_context());
     assert!(page.contains("Transfer 03:00:14"), "{page}");
 }
 
@@ -446,9 +432,9 @@ fn run_timeline_shows_when_primary_role_moved() {
 fn run_page_says_when_run_is_aborting_or_step_outcome_is_unknown() {
     let mut view = documents::view("aborting", vec![]);
     view.words.clear();
-    let page = render_run(&view, &page_context(OperatorRole::Operator));
+    let page = render_run(&view, &operator_context());
     assert!(page.contains("pom-17 is aborting\n") && !page.contains("no available commands"), "{page}");
-    let page = render_run(&documents::unknown(), &page_context(OperatorRole::Operator));
+    let page = render_run(&documents::unknown(), &operator_context());
     assert!(page.contains("\nThe outcome of the step is unknown. Check the host;"), "{page}");
 }
 
@@ -469,7 +455,7 @@ fn waiting_run_page_shows_reason_and_remaining_time() {
         ),
         (documents::waiting_for_window(), "Step 2 waits for window maintenance, which opens 2026-11-22 01:00 UTC"),
     ] {
-        let page = render_run(&view, &page_context(OperatorRole::Operator));
+        let page = render_run(&view, &operator_context());
         assert!(page.contains(expected), "no {expected:?} in\n{page}");
         assert!(view.summary.why.is_empty() || !page.contains(&view.summary.why), "the reason is shown twice:\n{page}");
     }

@@ -15,15 +15,14 @@ use crate::{
 
 #[tokio::test]
 async fn plan_page_passes_form_options_to_planner_and_shows_plan() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     let query = "to=db1&input.mode=fast&input.other=&reason=patching&guard=window&because=tonight";
     let page = browser.get(&format!("{base}/group/pom/plan/switchover?{query}")).await.expect(StatusCode::OK);
     // The form shows the submitted values again.
-    for field in ["name=\"input.mode\" value=\"fast\"", "name=\"override.window\" value=\"tonight\""] {
-        assert!(page.body.contains(field), "no {field} in {}", page.body);
-    }
+    let expected = ["name=\"input.mode\" value=\"fast\"", "name=\"override.window\" value=\"tonight\""];
+    text::assert_contains(&page.body, &expected);
     let page = text::extract_text(&page.body);
-    for expected in [
+    let expected = [
         "Switchover of pom: db1 → db2\n",
         "\npom-17 is halted: no other run can start in pom until it finishes\n",
         "db2\n[change] would change:\n--- /etc/fdb.properties",
@@ -33,10 +32,9 @@ async fn plan_page_passes_form_options_to_planner_and_shows_plan() {
         ", shown to ben at 20",
         "db2 becomes primary of pom instead of db1; clients of db1 are cut off.\n",
         "baton switchover pom --to db1 --input mode=fast --override window=tonight --reason …",
-    ] {
-        assert!(page.contains(expected), "no {expected:?} in\n{page}");
-    }
-    let state = browser.backend.0.lock().unwrap();
+    ];
+    text::assert_contains(&page, &expected);
+    let state = browser.state();
     let [plan] = state.plans.as_slice() else { panic!("{:?}", state.plans) };
     assert_eq!((plan.to.as_str(), plan.reason.as_str(), plan.observe), ("db1", "patching", true));
     assert_eq!(
@@ -47,9 +45,9 @@ async fn plan_page_passes_form_options_to_planner_and_shows_plan() {
 
 #[tokio::test]
 async fn plan_page_shows_stdin_parallelism_retries_and_rollback() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     {
-        let view = &mut browser.backend.0.lock().unwrap().plan;
+        let view = &mut browser.state().plan;
         view.observations[3].observation = Some(DryRunObservation::Differs { change: "POM is <b>active".into() });
         let step = &mut view.plan.stages[2].steps[1];
         (step.parallel, step.on_failure) = (Some(2), StepFailurePolicy::Rollback);
@@ -71,7 +69,7 @@ async fn plan_page_shows_stdin_parallelism_retries_and_rollback() {
 
 #[tokio::test]
 async fn starting_displayed_plan_twice_sends_same_request_id() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
     let id = page.field("plan");
     for _ in 0..2 {
@@ -79,7 +77,7 @@ async fn starting_displayed_plan_twice_sends_same_request_id() {
         let redirect = browser.post(&format!("{base}/start"), &fields).await.expect(StatusCode::SEE_OTHER);
         assert_eq!(redirect.header(header::LOCATION), format!("{base}/run/pom-17"));
     }
-    let state = browser.backend.0.lock().unwrap();
+    let state = browser.state();
     let mut plan = documents::plan(RunbookKind::Planned).plan;
     plan.reason = "patching pomdb1".into();
     for start in &state.starts {
@@ -92,29 +90,29 @@ async fn starting_displayed_plan_twice_sends_same_request_id() {
 
 #[tokio::test]
 async fn resent_start_request_redirects_to_original_run() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
     let (id, start) = (page.field("plan"), format!("{base}/start"));
     let fields = [("plan", id.as_str()), ("reason", "patching pomdb1")];
-    browser.backend.0.lock().unwrap().rejection = Some(Fault::new("BTN-0805", "nobody can tell.", "Look."));
+    browser.state().rejection = Some(Fault::new("BTN-0805", "nobody can tell.", "Look."));
     let unknown = browser.post(&start, &fields).await.expect(StatusCode::SERVICE_UNAVAILABLE);
     assert!(unknown.body.contains(&format!("action=\"{start}\"")), "{}", unknown.body);
     let [plan, reason] = ["plan", "reason"].map(|name| unknown.field(name));
     assert_eq!([plan, reason], fields.map(|(_, value)| value.to_owned()), "the button resends the same fields");
-    browser.backend.0.lock().unwrap().rejection = None;
+    browser.state().rejection = None;
     // Simulate that the first request did start the run, and that the run has since changed the primary and the epoch.
-    browser.backend.0.lock().unwrap().plan.plan.epoch = Epoch(9);
+    browser.state().plan.plan.epoch = Epoch(9);
     let redirect = browser.post(&start, &fields).await.expect(StatusCode::SEE_OTHER);
     assert_eq!(redirect.header(header::LOCATION), format!("{base}/run/pom-17"));
-    let state = browser.backend.0.lock().unwrap();
+    let state = browser.state();
     assert_eq!(state.starts[0], state.starts[1]);
 }
 
 #[tokio::test]
 async fn outdated_plan_is_redisplayed_instead_of_started() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
-    browser.backend.0.lock().unwrap().plan.plan.epoch = Epoch(9);
+    browser.state().plan.plan.epoch = Epoch(9);
     let id = page.field("plan");
     let fields = [("plan", id.as_str()), ("reason", "patching")];
     let response = browser.post(&format!("{base}/start"), &fields).await.expect(StatusCode::CONFLICT);
@@ -122,7 +120,7 @@ async fn outdated_plan_is_redisplayed_instead_of_started() {
     assert_ne!(response.field("plan"), id);
     let query = format!("method=\"get\" action=\"{base}/group/pom/plan/switchover\"");
     assert!(response.body.contains(&query), "the options form must target the plan page: {}", response.body);
-    assert!(browser.backend.0.lock().unwrap().starts.is_empty());
+    assert!(browser.state().starts.is_empty());
     // An unknown plan ID does not start a run either.
     let unknown = browser.post(&format!("{base}/start"), &[("plan", "0")]).await.expect(StatusCode::CONFLICT);
     assert!(unknown.body.contains("BTN-0286"), "{}", unknown.body);
@@ -130,10 +128,10 @@ async fn outdated_plan_is_redisplayed_instead_of_started() {
 
 #[tokio::test]
 async fn builtin_adopt_runbook_can_be_planned_without_being_in_group_file() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     let page = browser.get(&format!("{base}/group/pom/plan/adopt")).await.expect(StatusCode::OK);
     assert!(text::extract_text(&page.body).contains("baton adopt pom --reason …"), "{}", page.body);
-    assert_eq!(browser.backend.0.lock().unwrap().plans[0].runbook, "adopt");
+    assert_eq!(browser.state().plans[0].runbook, "adopt");
 }
 
 #[tokio::test]
@@ -153,18 +151,18 @@ async fn viewer_sees_plan_with_disabled_start_button() {
 #[tokio::test]
 async fn start_button_is_disabled_by_the_access_file() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Admin)).await;
-    browser.backend.0.lock().unwrap().plan.refused = Some("ben may not use switchover.".into());
+    browser.state().plan.refused = Some("ben may not use switchover.".into());
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await;
     text::assert_contains(&page.body, &[" disabled>Start switchover", "Not allowed: ben may not use switchover"]);
 }
 
 #[tokio::test]
 async fn plan_page_marks_steps_that_overwrite_data() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     let url = format!("{base}/group/pom/plan/switchover");
     assert!(!browser.get(&url).await.body.contains("OVERWRITES DATA"));
     {
-        let plan = &mut browser.backend.0.lock().unwrap().plan.plan;
+        let plan = &mut browser.state().plan.plan;
         plan.scope.insert("hosts".into(), serde_json::json!({ "db1": { "member": "db1" } }));
         for step in plan.stages.iter_mut().flat_map(|stage| &mut stage.steps) {
             if let StepOperation::Act { tasks } = &mut step.work {
@@ -180,9 +178,9 @@ async fn plan_page_marks_steps_that_overwrite_data() {
 
 #[tokio::test]
 async fn input_form_comes_first_and_reports_errors_at_fields() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let (browser, base) = TestBrowser::operator().await;
     {
-        let runbook = &mut browser.backend.0.lock().unwrap().status.groups[0].runbooks[0];
+        let runbook = &mut browser.state().status.groups[0].runbooks[0];
         let inputs =
             r#"{"member": {"type": "member", "required": true}, "workers": {"type": "integer", "default": 2}}"#;
         (runbook.inputs, runbook.asks, runbook.transfers) =
@@ -194,5 +192,5 @@ async fn input_form_comes_first_and_reports_errors_at_fields() {
     text::assert_contains(&page, &["db1 · north · detached", "type=\"number\" name=\"input.workers\" value=\"2\""]);
     let page = browser.get(&format!("{url}?input.member=db1&input.workers=many")).await.expect(StatusCode::CONFLICT);
     text::assert_contains(&page.body, &["value=\"db1\" selected", "value=\"many\"", "is not an integer"]);
-    assert!(browser.backend.0.lock().unwrap().plans.is_empty());
+    assert!(browser.state().plans.is_empty());
 }

@@ -100,7 +100,7 @@ async fn plan_starts_only_for_its_person_and_origin() {
         (get(&browser, "/group/pom/plan/switchover", &["ana"]).await.field("plan"), format!("https://{HOST}"));
     assert!(start_plan(&browser, "ben", &origin, &plan).await.body.contains("BTN-0286"));
     start_plan(&browser, "ana", &format!("http://{HOST}"), &plan).await.expect(StatusCode::FORBIDDEN);
-    assert!(browser.backend.0.lock().unwrap().starts.is_empty());
+    assert!(browser.state().starts.is_empty());
     start_plan(&browser, "ana", &origin, &plan).await.expect(StatusCode::SEE_OTHER);
 }
 
