@@ -4,6 +4,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::time::Duration;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use baton_platform::ca::{CaError, CaOptions, CertificateAuthority, CertificateOptions, IssuedCertificate};
 use baton_platform::clock::{ManualClock, SystemClock};
 use baton_platform::identity::{self, CertificateIdentityError, Identity, IdentityName, OperatorRole};
@@ -234,8 +235,10 @@ fn signed_certificate_ignores_names_requested_in_csr() {
         rcgen::CertificateParams::new(vec!["x".to_owned()]).unwrap().serialize_request(&key).unwrap().der().to_vec();
     let last = other.len() - 1;
     other[last] ^= 1;
-    let tampered =
-        format!("-----BEGIN CERTIFICATE REQUEST-----\n{}\n-----END CERTIFICATE REQUEST-----\n", rustls_base64(&other));
+    let tampered = format!(
+        "-----BEGIN CERTIFICATE REQUEST-----\n{}\n-----END CERTIFICATE REQUEST-----\n",
+        STANDARD.encode(&other)
+    );
     assert!(matches!(sign(&tampered).unwrap_err(), CaError::Request(_)));
 }
 
@@ -255,18 +258,6 @@ fn certificate_renewed_with_same_key_gets_new_serial() {
     assert_ne!(first, second);
     // Both serial numbers must be positive and at most 20 bytes long, as RFC 5280 requires.
     assert!([first, second].iter().all(|serial| serial[0] < 0x80 && serial.len() <= 20));
-}
-
-/// Encodes base64 for PEM, because no dependency of this crate provides it.
-fn rustls_base64(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let group = |chunk: &[u8]| {
-        let bits = chunk.iter().fold(0_u32, |bits, &byte| bits << 8 | u32::from(byte)) << (8 * (3 - chunk.len()));
-        (0..4)
-            .map(move |n| if n <= chunk.len() { LETTERS[(bits >> (18 - 6 * n) & 63) as usize] as char } else { '=' })
-            .collect::<String>()
-    };
-    bytes.chunks(48).map(|line| line.chunks(3).map(group).collect::<String>()).collect::<Vec<_>>().join("\n")
 }
 
 fn with_uris(uris: &[&str]) -> Vec<u8> {

@@ -1,6 +1,5 @@
 //! Tests for certificate enrollment: what the CA signs, and that relays cannot tamper with requests.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -13,11 +12,8 @@ use baton_platform::ca::{
 use baton_platform::clock::{Clock, ManualClock, SystemClock};
 use baton_platform::enrolment;
 use baton_platform::identity::Identity;
-use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
-use baton_platform::tls::{
-    IncomingTlsConnections, PemCredentials, ReloadableTlsIdentity, TlsAcceptOptions, TlsMaterial,
-};
-use baton_proto::v1::certificates_server::{Certificates, CertificatesServer};
+use baton_platform::tls::{PemCredentials, ReloadableTlsIdentity, TlsMaterial};
+use baton_proto::v1::certificates_server::Certificates;
 use baton_proto::v1::{AskReply, AskRequest, CertificateRequest, SignReply, SignRequest};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -269,14 +265,8 @@ impl Certificates for FakeSigningCoordinator {
 }
 
 async fn start_fake_coordinator(installation: &Arc<TestPki>) -> HostPort {
-    let listener = TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-    let address = HostPort::from(listener.local_addr().unwrap());
-    let options = TlsAcceptOptions::default();
-    let incoming =
-        IncomingTlsConnections::start(listener, installation.coordinator(), options.clone(), CancellationToken::new());
     let coordinator = FakeSigningCoordinator { installation: installation.clone(), request_count: Mutex::default() };
-    tokio::spawn(options.server().add_service(CertificatesServer::new(coordinator)).serve_with_incoming(incoming));
-    address
+    serve_certificates(installation.coordinator(), coordinator).await
 }
 
 #[tokio::test]

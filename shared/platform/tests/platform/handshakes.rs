@@ -8,6 +8,7 @@ use baton_platform::address::HostPort;
 use baton_platform::dial::TcpDialer;
 use baton_platform::tls::{ConnectOptions, MtlsConnector, TlsAcceptOptions};
 use rustls::client::Resumption;
+use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore, SupportedProtocolVersion};
 use rustls_pki_types::ServerName;
 use tokio::io::AsyncReadExt;
@@ -48,13 +49,6 @@ async fn foreign_client(
 }
 
 #[tokio::test]
-async fn server_accepts_agent_with_valid_certificate() {
-    let installation = TestPki::new();
-    let server = TestGrpcServer::start(installation.coordinator(), TlsAcceptOptions::default()).await;
-    call(connector(installation.agent()).channel(&server.address)).await.unwrap();
-}
-
-#[tokio::test]
 async fn operator_calling_agent_method_gets_permission_denied() {
     let installation = TestPki::new();
     let server = TestGrpcServer::start(installation.coordinator(), TlsAcceptOptions::default()).await;
@@ -70,48 +64,22 @@ async fn operator_calling_agent_method_gets_permission_denied() {
 }
 
 #[tokio::test]
-async fn server_rejects_client_without_certificate() {
-    let installation = TestPki::new();
-    let (trusted, own) = (
-        installation.identity_directory("baton://coordinator/c1", &["127.0.0.1"]),
-        installation.identity_directory("baton://agent/db1", &[]),
-    );
-    let server = TestGrpcServer::start(installation.coordinator(), TlsAcceptOptions::default()).await;
-    let tls13 = &rustls::version::TLS13;
-    foreign_client(&server.address, &trusted, Some(&own), tls13).await.expect("the same client with a certificate");
-    let error = foreign_client(&server.address, &trusted, None, tls13).await.unwrap_err();
-    assert!(error_chain(&error).contains("CertificateRequired"), "{}", error_chain(&error));
-}
-
-#[tokio::test]
-async fn server_rejects_client_certificate_from_other_ca() {
+async fn server_requires_tls_1_3_and_a_certificate_from_its_ca() {
     let (installation, other) = (TestPki::new(), TestPki::new());
-    let trusted = installation.identity_directory("baton://coordinator/c1", &["127.0.0.1"]);
+    let own = installation.identity_directory("baton://agent/db1", &[]);
+    // The other CA has the same name, so only the signature check can reject this certificate.
     let stranger = other.identity_directory("baton://agent/db1", &[]);
     let server = TestGrpcServer::start(installation.coordinator(), TlsAcceptOptions::default()).await;
-    let error = foreign_client(&server.address, &trusted, Some(&stranger), &rustls::version::TLS13).await.unwrap_err();
-    // The client certificate is from a different CA with the same name, so only the signature check can reject it.
-    assert!(error_chain(&error).contains("received fatal alert"), "{}", error_chain(&error));
-}
+    foreign_client(&server.address, &own, Some(&own), &TLS13).await.expect("a valid client is accepted");
 
-#[tokio::test]
-async fn client_rejects_server_certificate_from_other_ca() {
-    let (installation, other) = (TestPki::new(), TestPki::new());
-    let server = TestGrpcServer::start(other.coordinator(), TlsAcceptOptions::default()).await;
-    let error = connector(installation.agent()).connect(&server.address).await.unwrap_err();
-    assert!(error_chain(&error).contains("invalid peer certificate"), "{}", error_chain(&error));
-}
-
-#[tokio::test]
-async fn server_rejects_tls_1_2_client() {
-    let installation = TestPki::new();
-    let (trusted, own) = (
-        installation.identity_directory("baton://coordinator/c1", &["127.0.0.1"]),
-        installation.identity_directory("baton://agent/db1", &[]),
-    );
-    let server = TestGrpcServer::start(installation.coordinator(), TlsAcceptOptions::default()).await;
-    let error = foreign_client(&server.address, &trusted, Some(&own), &rustls::version::TLS12).await.unwrap_err();
-    assert!(error_chain(&error).contains("ProtocolVersion"), "{}", error_chain(&error));
+    for (identity, version, expected) in [
+        (None, &TLS13, "CertificateRequired"),
+        (Some(stranger.as_path()), &TLS13, "received fatal alert"),
+        (Some(own.as_path()), &TLS12, "ProtocolVersion"),
+    ] {
+        let error = foreign_client(&server.address, &own, identity, version).await.expect_err(expected);
+        assert!(error_chain(&error).contains(expected), "no {expected} in {}", error_chain(&error));
+    }
 }
 
 #[tokio::test]
@@ -143,14 +111,15 @@ async fn client_rejects_unexpected_coordinator_identity() {
 }
 
 #[tokio::test]
-async fn client_rejects_server_that_presents_agent_certificate() {
-    let installation = TestPki::new();
-    // This agent certificate has the right CA and address, but its extended key usage does not allow server
-    // authentication.
+async fn client_rejects_server_without_coordinator_certificate_from_its_ca() {
+    let (installation, other) = (TestPki::new(), TestPki::new());
+    // This certificate has the right CA and address, but its extended key usage does not allow server authentication.
     let agent = installation.tls("baton://agent/db1", &["127.0.0.1"]);
-    let server = TestGrpcServer::start(agent, TlsAcceptOptions::default()).await;
-    let error = connector(installation.agent()).connect(&server.address).await.unwrap_err();
-    assert!(error_chain(&error).contains("invalid peer certificate"), "{}", error_chain(&error));
+    for (case, tls) in [("an agent", agent), ("another CA", other.coordinator())] {
+        let server = TestGrpcServer::start(tls, TlsAcceptOptions::default()).await;
+        let error = connector(installation.agent()).connect(&server.address).await.expect_err(case);
+        assert!(error_chain(&error).contains("invalid peer certificate"), "{case}: {}", error_chain(&error));
+    }
 }
 
 #[tokio::test]

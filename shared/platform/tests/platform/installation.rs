@@ -14,6 +14,7 @@ use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
 use baton_platform::tls::{
     ConnectOptions, IncomingTlsConnections, MtlsConnector, ReloadableTlsIdentity, TlsAcceptOptions,
 };
+use baton_proto::v1::certificates_server::{Certificates, CertificatesServer};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_util::sync::CancellationToken;
@@ -100,6 +101,16 @@ pub fn serve(
     let stopped = stop.clone().cancelled_owned();
     tokio::spawn(options.server().add_service(for_agents).serve_with_incoming_shutdown(incoming, stopped));
     stop
+}
+
+/// Serves a fake coordinator's certificate service, and returns its address.
+pub async fn serve_certificates(tls: Arc<ReloadableTlsIdentity>, service: impl Certificates) -> HostPort {
+    let listener = TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+    let address = HostPort::from(listener.local_addr().unwrap());
+    let options = TlsAcceptOptions::default();
+    let incoming = IncomingTlsConnections::start(listener, tls, options.clone(), CancellationToken::new());
+    tokio::spawn(options.server().add_service(CertificatesServer::new(service)).serve_with_incoming(incoming));
+    address
 }
 
 pub fn connector(tls: Arc<ReloadableTlsIdentity>) -> MtlsConnector {

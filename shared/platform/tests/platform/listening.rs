@@ -33,22 +33,9 @@ async fn connect_idle(address: &HostPort) -> TcpStream {
 }
 
 #[tokio::test]
-async fn idle_clients_do_not_block_other_handshakes() {
-    let installation = TestPki::new();
-    // Set the handshake timeout far above the test's deadline. The test then fails if a connection has to wait for an
-    // idle client to time out.
-    let options = TlsAcceptOptions { handshake_timeout: DEADLINE * 10, handshakes_max: 8, ..Default::default() };
-    let server = TestGrpcServer::start(installation.coordinator(), options).await;
-    let mut held = Vec::new();
-    for _ in 0..7 {
-        held.push(connect_idle(&server.address).await);
-    }
-    call(connector(installation.agent()).channel(&server.address)).await.unwrap();
-}
-
-#[tokio::test]
 async fn idle_clients_do_not_count_against_handshake_limit() {
     let installation = TestPki::new();
+    // The handshake timeout is far above the test's deadline, so the call must not wait for an idle client.
     let options = TlsAcceptOptions { handshake_timeout: DEADLINE * 10, handshakes_max: 1, ..Default::default() };
     let server = TestGrpcServer::start(installation.coordinator(), options).await;
     let mut held = Vec::new();

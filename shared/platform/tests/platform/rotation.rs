@@ -1,6 +1,5 @@
 //! Tests which CAs are trusted during and after a CA rotation.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -13,9 +12,8 @@ use baton_platform::ca::{
 use baton_platform::clock::SystemClock;
 use baton_platform::enrolment;
 use baton_platform::identity::Identity;
-use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
-use baton_platform::tls::{IncomingTlsConnections, ReloadableTlsIdentity, TlsAcceptOptions, TlsMaterial};
-use baton_proto::v1::certificates_server::{Certificates, CertificatesServer};
+use baton_platform::tls::{ReloadableTlsIdentity, TlsMaterial};
+use baton_proto::v1::certificates_server::Certificates;
 use baton_proto::v1::{AskReply, AskRequest, SignReply, SignRequest};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -194,12 +192,7 @@ async fn renewal_loop_completes_ca_rotation_automatically() {
     // Make the coordinator trust the new CA first, before that CA issues any certificate.
     fixture.follow(&c1);
     let server = ReloadableTlsIdentity::load(&c1).unwrap();
-    let listener = TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-    let address = HostPort::from(listener.local_addr().unwrap());
-    let options = TlsAcceptOptions::default();
-    let incoming = IncomingTlsConnections::start(listener, server.clone(), options.clone(), CancellationToken::new());
-    let service = CertificatesServer::new(FakeRotationCoordinator(fixture.clone()));
-    tokio::spawn(options.server().add_service(service).serve_with_incoming(incoming));
+    let address = serve_certificates(server.clone(), FakeRotationCoordinator(fixture.clone())).await;
 
     let (tls, stop) = (fixture.installation.agent(), CancellationToken::new());
     let every = Duration::from_millis(10);
