@@ -11,7 +11,7 @@ use baton_model::{
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::{Value, json};
 
-use crate::{example::ProductExample, group_state, request};
+use crate::{example::ProductExample, find_step, group_state, has_action, request};
 
 fn example() -> ProductExample {
     ProductExample::read("avaya-pom", "example.yaml")
@@ -31,16 +31,9 @@ fn plan_shipped(runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
     plan_for_group(&example(), runbook, inputs)
 }
 
-fn tasks(step: &PlanStep) -> &[PlannedTask] {
-    match &step.work {
-        StepOperation::Act { tasks } => tasks,
-        _ => &[],
-    }
-}
-
 /// Returns the tasks of the blocking prechecks (steps with a `refuse` key), which must pass before the run is created.
 fn preflight_tasks(plan: &ExecutionPlan) -> Vec<&PlannedTask> {
-    plan.steps().filter(|step| step.refusal.is_some()).flat_map(tasks).collect()
+    plan.steps().filter(|step| step.refusal.is_some()).flat_map(PlanStep::tasks).collect()
 }
 
 /// The switchover first checks every service that it will start. Otherwise a wrong service name or a disabled server
@@ -50,7 +43,7 @@ fn switchover_checks_all_services_before_stopping_any() {
     let plan = plan_shipped("switchover", &[]);
     let preflight = preflight_tasks(&plan);
     let started: Vec<&PlannedTask> =
-        plan.steps().flat_map(tasks).filter(|task| task.action == "service.start").collect();
+        plan.steps().flat_map(PlanStep::tasks).filter(|task| task.action == "service.start").collect();
     assert_eq!(started.len(), 3, "one for each POM server: {started:#?}");
     for start in started {
         let is_checked = preflight.iter().any(|check| {
@@ -70,7 +63,7 @@ fn switchover_checks_all_services_before_stopping_any() {
 #[test]
 fn pom_service_precheck_can_be_overridden() {
     let plan = plan_shipped("switchover", &[]);
-    let checks_service = |step: &&PlanStep| tasks(step).iter().any(|task| task.action == "service.running");
+    let checks_service = |step: &&PlanStep| has_action(step, "service.running");
     let refusals = plan.steps().filter(checks_service).filter_map(|step| step.refusal.as_ref());
     let guards: Vec<Option<&str>> = refusals.map(|refusal| refusal.guard.as_deref()).collect();
     assert_eq!(guards, [Some("pom-services"); 2]);
@@ -91,7 +84,8 @@ fn switchover_checks_database_access_before_stopping_pom() {
         .map(|task| task.host.as_str())
         .collect();
     assert_eq!(tcp_hosts, ["pom1", "pom2", "pom3"]);
-    let asked = plan.stages.iter().filter(|stage| stage.precheck).flat_map(|stage| &stage.steps).flat_map(tasks);
+    let asked =
+        plan.stages.iter().filter(|stage| stage.precheck).flat_map(|stage| &stage.steps).flat_map(PlanStep::tasks);
     let logins: Vec<&PlannedTask> = asked.filter(|task| reads_logins(task)).collect();
     let hosts: Vec<&str> = logins.iter().map(|task| task.host.as_str()).collect();
     assert_eq!(hosts, ["pomdb2", "pomdb1"]);
@@ -113,8 +107,8 @@ fn dependencies_are_checked_before_pom_is_stopped() {
 #[test]
 fn prechecks_are_skipped_when_their_group_variables_are_missing() {
     let plan = plan_for_group(&example().without_var("listener").without_var("login"), "switchover", &[]);
-    let left: Vec<&str> = plan.steps().flat_map(tasks).map(|task| task.action.as_str()).collect();
-    assert!(!left.contains(&"wait.tcp") && !plan.steps().flat_map(tasks).any(reads_logins), "{left:?}");
+    let left: Vec<&str> = plan.steps().flat_map(PlanStep::tasks).map(|task| task.action.as_str()).collect();
+    assert!(!left.contains(&"wait.tcp") && !plan.steps().flat_map(PlanStep::tasks).any(reads_logins), "{left:?}");
 }
 
 fn reads_logins(task: &PlannedTask) -> bool {
@@ -123,8 +117,8 @@ fn reads_logins(task: &PlannedTask) -> bool {
 
 /// Returns the `expect` expression of the step called `name`, together with the step.
 fn rule<'a>(plan: &'a ExecutionPlan, name: &str) -> (Expression, &'a PlanStep) {
-    let step = plan.steps().find(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
-    let expect = tasks(step)[0].params["expect"].as_str().expect("the task has an expect parameter");
+    let step = find_step(plan, name);
+    let expect = step.tasks()[0].params["expect"].as_str().expect("the task has an expect parameter");
     (Expression::parse(expect).expect("an expression"), step)
 }
 
@@ -236,7 +230,7 @@ fn undo_of_resume_step_suspends_only_previously_suspended_databases() {
 fn new_primary_is_verified_by_role_not_instance_name() {
     let plan = plan_shipped("switchover", &[]);
     let (expect, step) = rule(&plan, "Check that the selected database node is Primary");
-    assert_eq!(tasks(step)[0].params["is"], json!("primary"));
+    assert_eq!(step.tasks()[0].params["is"], json!("primary"));
     for (state, holds) in [("ONLINE", true), ("RECOVERING", false)] {
         let replicas = json!({ "pomdb2": { "databases": { "pom": { "state": state } } } });
         let reported = [("primary", json!("pomdb2")), ("replicas", replicas)];
@@ -251,13 +245,13 @@ fn new_primary_is_verified_by_role_not_instance_name() {
 fn pom_startup_does_not_wait_for_old_primary() {
     let plan = plan_shipped("switchover", &[]);
     let moved = plan.transfer_stage().expect("the role moves");
-    let is_start = |step: &PlanStep| tasks(step).iter().any(|task| task.action == "service.start");
+    let is_start = |step: &PlanStep| has_action(step, "service.start");
     let start = plan.stages.iter().position(|stage| stage.steps.iter().any(is_start)).expect("POM is started");
-    let between = plan.stages[moved + 1..start].iter().flat_map(|stage| &stage.steps).flat_map(tasks);
+    let between = plan.stages[moved + 1..start].iter().flat_map(|stage| &stage.steps).flat_map(PlanStep::tasks);
     assert_eq!(between.map(|task| task.action.as_str()).collect::<Vec<_>>(), [""; 0]);
     let check =
         plan.stages[start].steps.iter().find(|step| !is_start(step)).expect("the stage also checks the old primary");
-    assert_eq!((tasks(check)[0].action.as_str(), check.on_failure), ("mssql.ag.role", StepFailurePolicy::Continue));
+    assert_eq!((check.tasks()[0].action.as_str(), check.on_failure), ("mssql.ag.role", StepFailurePolicy::Continue));
 }
 
 /// The old primary may be down for patching while its data movement is resumed. Avaya POM must still start, because its
@@ -266,7 +260,7 @@ fn pom_startup_does_not_wait_for_old_primary() {
 fn unreachable_old_primary_does_not_block_pom_start() {
     let halting = |plan: &ExecutionPlan, from: usize, host: &str| -> Vec<String> {
         let steps = plan.stages[from..].iter().flat_map(|stage| &stage.steps);
-        let host_steps = steps.filter(|step| tasks(step).iter().any(|task| task.host.as_str() == host));
+        let host_steps = steps.filter(|step| step.tasks().iter().any(|task| task.host.as_str() == host));
         let non_halting = (StepFailurePolicy::Continue, UnreachableHostPolicy::Skip);
         host_steps
             .filter(|step| (step.on_failure, step.unreachable) != non_halting)
@@ -278,7 +272,7 @@ fn unreachable_old_primary_does_not_block_pom_start() {
     assert_eq!(halting(&plan, moved, "pomdb1"), [""; 0]);
 
     let plan = plan_shipped("resume-data-movement", &[("member", "db2"), ("give_up", "true")]);
-    let is_paused = |step: &PlanStep| tasks(step).iter().any(|task| task.action == "mssql.ag.suspend");
+    let is_paused = |step: &PlanStep| has_action(step, "mssql.ag.suspend");
     let given_up =
         plan.stages.iter().position(|stage| stage.steps.iter().any(is_paused)).expect("a step suspends data movement");
     assert_eq!(halting(&plan, given_up, "pomdb2"), [""; 0]);
@@ -317,8 +311,8 @@ fn old_primary_rejoins_only_when_data_movement_is_active() {
 fn data_movement_resumes_before_pom_starts() {
     let actions = |plan: &ExecutionPlan| -> Vec<String> {
         let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
-        let after = steps.skip_while(|step| !tasks(step).iter().any(|task| task.action == "mssql.ag.resume"));
-        after.take(4).flat_map(tasks).map(|task| task.action.clone()).collect()
+        let after = steps.skip_while(|step| !has_action(step, "mssql.ag.resume"));
+        after.take(4).flat_map(PlanStep::tasks).map(|task| task.action.clone()).collect()
     };
     let resumed = ["mssql.ag.resume", "mssql.ag.synchronized", "mssql.ag.suspend"];
     assert_eq!(actions(&plan_shipped("switchover", &[("resume", "true")]))[..3], resumed);
@@ -338,7 +332,7 @@ fn leftover_pom_processes_are_detected_with_configured_pattern() {
     let group = example().with_var("processes: { arguments_contain: /opt/pom }");
     let checks = |runbook: &str, inputs: &[(&str, &str)]| -> Vec<bool> {
         let plan = plan_for_group(&group, runbook, inputs);
-        let checks = plan.steps().flat_map(tasks).filter(|task| task.action == "process.running");
+        let checks = plan.steps().flat_map(PlanStep::tasks).filter(|task| task.action == "process.running");
         checks
             .filter(|task| task.params["arguments_contain"] == "/opt/pom")
             .map(|task| task.params["running"] != false)
@@ -356,6 +350,6 @@ fn leftover_pom_processes_are_detected_with_configured_pattern() {
 #[test]
 fn runbook_makes_no_changes_if_operator_already_resumed_replication() {
     let plan = plan_shipped("resume-data-movement", &[("member", "db2"), ("resumed", "true"), ("start_pom", "false")]);
-    let done: Vec<&str> = plan.steps().flat_map(tasks).map(|task| task.action.as_str()).collect();
+    let done: Vec<&str> = plan.steps().flat_map(PlanStep::tasks).map(|task| task.action.as_str()).collect();
     assert_eq!(done, ["mssql.ag.role", "mssql.ag.synchronized"]);
 }

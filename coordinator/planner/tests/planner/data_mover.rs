@@ -1,31 +1,22 @@
 //! Tests the shipped Teradata Data Mover runbooks: the order of steps, and the effect of optional settings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use baton_model::{
     expression::{Expression, ExpressionScope},
     plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation, UnreachableHostPolicy},
 };
-use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::{Value, json};
 
-use crate::{example::ProductExample, group_state, request};
+use crate::{example::ProductExample, find_step};
 
 fn example() -> ProductExample {
     ProductExample::read("teradata-data-mover", "example.yaml")
 }
 
 fn plan_shipped(group: &ProductExample, name: &str) -> ExecutionPlan {
-    let (group, runbook) = group.expand(name);
     let primary = if name == "switchback" { "secondary" } else { "primary" };
-    let situation = GroupPlanningState {
-        primary: primary.parse().expect("a name"),
-        member_statuses: BTreeMap::new(),
-        facts: BTreeMap::new(),
-        ..group_state()
-    };
-    let request = PlanRequest { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
-    plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{name}: {fault}"))
+    group.plan(name, primary, &[]).unwrap_or_else(|fault| panic!("{name}: {fault}"))
 }
 
 /// Returns the conditions of the skipped steps.
@@ -39,11 +30,7 @@ fn skipped_conditions(plan: &ExecutionPlan) -> BTreeSet<&str> {
 
 /// The parameters of a step's task on its first host.
 fn first_task_params<'a>(plan: &'a ExecutionPlan, name: &str) -> &'a Value {
-    let step = plan.steps().find(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
-    match &step.work {
-        StepOperation::Act { tasks } if !tasks.is_empty() => &tasks[0].params,
-        other => panic!("{name:?} has no tasks: {other:?}"),
-    }
+    &find_step(plan, name).tasks().first().expect(name).params
 }
 
 const RUNBOOKS: [&str; 3] = ["configure", "failover", "switchback"];
@@ -93,7 +80,7 @@ fn plan_includes_optional_checks_that_the_group_configures() {
 fn missing_replication_slot_is_detected_in_precheck() {
     let plan = plan_shipped(&example(), "configure");
     let name = "Check that the primary repository has a replication slot for the secondary";
-    let step = plan.steps().find(|step| step.name == name).expect("the plan has the replication slot check");
+    let step = find_step(&plan, name);
     assert!(step.id.is_precheck() && step.refusal.is_some());
     assert_eq!(first_task_params(&plan, name)["params"], json!(["datamover_sub"]));
 }
@@ -106,7 +93,7 @@ fn unreachable_data_mover_agent_does_not_halt_run() {
         let plan = plan_shipped(&example().with_var("shared_agents: false"), runbook);
         let mut asked = 0;
         for step in plan.steps() {
-            let StepOperation::Act { tasks } = &step.work else { continue };
+            let tasks = step.tasks();
             if !tasks.iter().any(|task| ["dma1", "dmb1"].contains(&task.host.as_str())) {
                 continue;
             }

@@ -1,14 +1,21 @@
 //! Expands the example group files of the products in `deploy/products`.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use baton_model::{
     group::Group,
+    outcome::Fault,
     parse::{parse_group, parse_runbook},
+    plan::ExecutionPlan,
     runbook::Runbook,
 };
-use baton_planner::expand::{ExpansionFileSources, NEWEST_LEVEL, expand_group};
+use baton_planner::{
+    GroupPlanningState, PlanRequest,
+    expand::{ExpansionFileSources, NEWEST_LEVEL, expand_group},
+};
 use baton_test_kit::{products, repository};
+
+use crate::{group_state, request};
 
 /// The short group file that a product comes with. It uses the product's directory instead of the built-in product.
 #[derive(Clone)]
@@ -38,6 +45,21 @@ impl ProductExample {
     /// Removes the line that sets a variable.
     pub fn without_var(self, name: &str) -> Self {
         self.replace(&format!("\n  {name}: "), "\n  # ")
+    }
+
+    /// Plans a runbook while all members are available and no run has stored a fact.
+    pub fn plan(&self, runbook: &str, primary: &str, inputs: &[(&str, &str)]) -> Result<ExecutionPlan, Fault> {
+        let (group, runbook) = self.expand(runbook);
+        let primary = primary.parse().expect("a name");
+        let state =
+            GroupPlanningState { primary, member_statuses: BTreeMap::new(), facts: BTreeMap::new(), ..group_state() };
+        let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        baton_planner::plan(
+            &group,
+            &runbook,
+            &state,
+            &PlanRequest { runbook: runbook.name.clone(), inputs, ..request() },
+        )
     }
 
     /// Returns the expanded group, and its runbook with this name.

@@ -1,30 +1,19 @@
 //! Tests the Genesys Framework runbooks: step order, and the effect of group variables.
 
-use std::collections::BTreeMap;
-
 use baton_model::{
     expression::{Expression, ExpressionScope},
-    plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy},
 };
-use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::{Value, json};
 
-use crate::{example::ProductExample, group_state, request};
+use crate::{example::ProductExample, find_step, task_hosts};
 
 fn example() -> ProductExample {
     ProductExample::read("genesys-framework", "example.yaml")
 }
 
 fn plan_of(name: &str, primary: &str, group: &ProductExample, inputs: &[(&str, &str)]) -> ExecutionPlan {
-    let (group, runbook) = group.expand(name);
-    let situation = GroupPlanningState {
-        primary: primary.parse().expect("a name"),
-        member_statuses: BTreeMap::new(),
-        ..group_state()
-    };
-    let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
-    plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{name}: {fault}"))
+    group.plan(name, primary, inputs).unwrap_or_else(|fault| panic!("{name}: {fault}"))
 }
 
 /// Returns the names of the steps that would run, in order.
@@ -35,9 +24,7 @@ fn step_names(name: &str, primary: &str, group: &ProductExample, inputs: &[(&str
 
 /// Whether the named availability group check passes if `mssql.ag.role` returns `output`.
 fn check_passes(plan: &ExecutionPlan, name: &str, output: Value) -> bool {
-    let step = plan.steps().find(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
-    let StepOperation::Act { tasks } = &step.work else { panic!("{name:?} has no tasks") };
-    let expect = tasks[0].params["expect"].as_str().expect("it expects something");
+    let expect = find_step(plan, name).tasks()[0].params["expect"].as_str().expect("it expects something");
     let scope: ExpressionScope = serde_json::from_value(output).expect("an object");
     Expression::parse(expect).expect("an expression").holds(&scope).expect("a value")
 }
@@ -114,11 +101,7 @@ fn start_runbook_reports_failover_problems_without_halting() {
     let stage = stage.expect("the plan has the check");
     assert!(stage.precheck && stage.steps.iter().all(|step| step.on_failure == StepFailurePolicy::Continue));
     let login = stage.steps.iter().find(|step| step.name == "Check that the login genesys exists at both sites");
-    let StepOperation::Act { tasks } = &login.expect("the plan has the login check").work else {
-        panic!("the login check has no tasks")
-    };
-    let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
-    assert_eq!(hosts, ["node1", "node2"]);
+    assert_eq!(task_hosts(login.expect("the plan has the login check")), ["node1", "node2"]);
 }
 
 /// The DNS server may have been in the lost site, so a failed DNS precheck must not halt the run.
@@ -177,7 +160,7 @@ fn servers_start_in_parallel_with_dns_update() {
 #[test]
 fn rollback_resumes_data_movement_before_failing_back() {
     let plan = plan_of("switchback", "site2", &example(), &[]);
-    let step = plan.steps().find(|step| step.name == "Fail over to node1").expect("the plan has the failover step");
+    let step = find_step(&plan, "Fail over to node1");
     let of_node2 = step.undo.iter().filter(|task| task.host.as_str() == "node2");
     let undone: Vec<(&str, &Value)> =
         of_node2.map(|task| (task.action.as_str(), &task.params["connection"]["server_name"])).collect();
@@ -194,8 +177,7 @@ fn switchback_rollback_needs_no_agent_at_site_1() {
     let undoable: Vec<&PlanStep> = plan.steps().filter(|step| !step.undo.is_empty()).collect();
     assert_eq!(undoable.len(), 7, "both modes, four servers and the failover");
     for step in undoable {
-        let StepOperation::Act { tasks } = &step.work else { panic!("{} has no tasks", step.name) };
-        let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
+        let hosts = task_hosts(step);
         assert!(["node2", "conf2", "conf2b"].contains(&hosts[0]), "{}: {hosts:?}", step.name);
         // A step with several hosts must run on one host at a time. The first host does the work. The second finds it
         // already done, so a rollback has nothing to undo there.
@@ -208,7 +190,7 @@ fn switchback_rollback_needs_no_agent_at_site_1() {
 fn rollback_waits_for_primary_configuration_server_before_starting_backup() {
     let plan = plan_of("switchback", "site2", &example(), &[]);
     let name = "Stop the secondary live Master Configuration Server at site2, primary";
-    let step = plan.steps().find(|step| step.name == name).expect("the plan has the stop step");
+    let step = find_step(&plan, name);
     assert_eq!(step.undo[0].params["ready"]["probe"]["tcp"]["port"], 8888);
 }
 
@@ -239,7 +221,7 @@ fn failover_proceeds_when_aborted_run_already_promoted_node_2() {
 fn forced_failover_precheck_detects_pacemaker_cluster() {
     let plan = plan_of("failover", "site1", &example(), &[]);
     let name = "Check that SQL Server can move the role (under Pacemaker, promote node2 with Pacemaker first)";
-    let step = plan.steps().find(|step| step.name == name).expect("the plan has the Pacemaker check");
+    let step = find_step(&plan, name);
     assert!(step.id.is_precheck());
     for (cluster, primary, passes) in [
         (json!("WSFC"), Value::Null, true),
@@ -263,8 +245,7 @@ fn starting_backup_configuration_server_does_not_wait_for_its_port() {
             let is_match = |name: &str| name.starts_with("Launch ") && name.contains(which);
             let step =
                 plan.steps().find(|step| is_match(&step.name)).unwrap_or_else(|| panic!("{runbook}: no {which}"));
-            let StepOperation::Act { tasks } = &step.work else { panic!("{} has no tasks", step.name) };
-            (tasks[0].params["ready"].is_null(), step.on_failure == StepFailurePolicy::Continue)
+            (step.tasks()[0].params["ready"].is_null(), step.on_failure == StepFailurePolicy::Continue)
         };
         assert_eq!(launched("Configuration Server, primary"), (false, runbook == "start"), "{runbook}");
         assert_eq!(launched("Configuration Server, backup"), (true, true), "{runbook}");

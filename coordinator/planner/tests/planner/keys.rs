@@ -1,7 +1,5 @@
 //! Tests that every key in a group or runbook file reaches the plan, or the agents that need it.
 
-use std::collections::BTreeMap;
-
 use baton_model::{
     assignment::HostRole,
     group::{ComponentProbe, Group},
@@ -9,19 +7,17 @@ use baton_model::{
     plan::{ExecutionPlan, RetryPolicy, StepFailurePolicy, UnreachableHostPolicy},
     time::TimeSpan,
 };
-use baton_planner::{PlanRequest, assign::assignments, plan};
+use baton_planner::assign::assignments;
 use serde_json::{Value, json};
 
-use crate::{GROUP, describe_result, group_state, request, test_runbook};
+use crate::{GROUP, describe_result, group_state, plan_text};
 
 fn group(more: &str) -> Group {
     parse_group("pom.yaml", &format!("{GROUP}{more}")).unwrap_or_else(|faults| panic!("{faults:#?}"))
 }
 
 fn plan_runbook(group: &Group, runbook: &str) -> ExecutionPlan {
-    let request = PlanRequest { inputs: BTreeMap::new(), ..request() };
-    let planned = plan(group, &test_runbook(&format!("runbook: move\n{runbook}")), &group_state(), &request);
-    planned.unwrap_or_else(|fault| panic!("{fault}"))
+    plan_text(group, &format!("runbook: move\n{runbook}")).unwrap_or_else(|fault| panic!("{fault}"))
 }
 
 #[test]
@@ -110,8 +106,6 @@ inputs:
 steps:
   - confirm: ready?
 ";
-    let refused =
-        plan(&group(""), &test_runbook(runbook), &group_state(), &PlanRequest { inputs: BTreeMap::new(), ..request() });
-    let refused = describe_result(refused);
+    let refused = describe_result(plan_text(&group(""), runbook));
     assert!(refused.contains("input back (the member that comes back) is missing"), "{refused}");
 }

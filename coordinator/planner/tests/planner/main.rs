@@ -7,7 +7,7 @@ use baton_model::{
     ids::Epoch,
     outcome::Fault,
     parse::{parse_group, parse_runbook},
-    plan::{ExecutionPlan, StepCondition, StepOperation},
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
     runbook::Runbook,
     time::{Moment, TimeSpan},
 };
@@ -122,14 +122,26 @@ fn request() -> PlanRequest {
 fn describe_result(result: Result<ExecutionPlan, Fault>) -> String {
     result.map_or_else(|fault| fault.to_string(), |plan| format!("planned: {}", summary::summarize(&plan)))
 }
+
+/// Plans a runbook without inputs.
+fn plan_text(group: &Group, runbook: &str) -> Result<ExecutionPlan, Fault> {
+    plan(group, &test_runbook(runbook), &group_state(), &PlanRequest { inputs: BTreeMap::new(), ..request() })
+}
+
 fn plan_steps(steps: &str) -> String {
-    let result = plan(
-        &test_group(),
-        &test_runbook(&format!("runbook: move\nsteps:\n{steps}")),
-        &group_state(),
-        &PlanRequest { inputs: BTreeMap::new(), ..request() },
-    );
-    describe_result(result)
+    describe_result(plan_text(&test_group(), &format!("runbook: move\nsteps:\n{steps}")))
+}
+
+fn find_step<'a>(plan: &'a ExecutionPlan, name: &str) -> &'a PlanStep {
+    plan.steps().find(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"))
+}
+
+fn has_action(step: &PlanStep, action: &str) -> bool {
+    step.tasks().iter().any(|task| task.action == action)
+}
+
+fn task_hosts(step: &PlanStep) -> Vec<&str> {
+    step.tasks().iter().map(|task| task.host.as_str()).collect()
 }
 
 fn assert_golden(file: &str, text: &str) {
@@ -267,9 +279,8 @@ fn maintenance_window_follows_local_time_across_dst_change() {
 fn detach_step_is_resolved_and_shown_in_plan_summary() {
     let steps =
         "  - { role.detached: { member: '${old.name}', because: 'data movement paused on ${old.database.name}' } }\n";
-    let runbook = test_runbook(&format!("runbook: move\nsteps:\n  - role.transfer: {{}}\n{steps}"));
-    let planned = plan(&test_group(), &runbook, &group_state(), &PlanRequest { inputs: BTreeMap::new(), ..request() });
-    let planned = planned.unwrap_or_else(|fault| panic!("{fault}"));
+    let planned =
+        plan_text(&test_group(), &format!("runbook: move\nsteps:\n  - role.transfer: {{}}\n{steps}")).expect("a plan");
     assert_eq!(
         summary::summarize(&planned),
         "The primary role of pom moves from db1 to db2 (epoch 4 to 5). No data loss is expected. db1 is left detached until it has rejoined: data movement paused on pomdb1."
@@ -356,18 +367,15 @@ fn planning_succeeds_even_while_maintenance_window_is_closed() {
     // closed.
     assert_eq!(closed.digest(), open.digest());
     assert_ne!(closed.digest(), over.digest());
-    let unknown = test_runbook("runbook: move\nsteps:\n  - { confirm: ready?, window: day }\n");
-    let message =
-        describe_result(plan(&group, &unknown, &group_state(), &PlanRequest { inputs: BTreeMap::new(), ..request() }));
+    let message = plan_steps("  - { confirm: ready?, window: day }\n");
     assert!(message.starts_with("BTN-0131 runbook move uses maintenance window \"day\""), "{message}");
 }
 
 #[test]
 fn duplicate_loop_items_get_distinct_step_ids() {
-    let runbook = test_runbook(
-        "runbook: move\nsteps:\n  - { name: Stop, on: pom, for: [a, a], service.stop: { name: '${item}' } }\n",
-    );
-    let planned = plan(&test_group(), &runbook, &group_state(), &PlanRequest { inputs: BTreeMap::new(), ..request() });
+    let runbook =
+        "runbook: move\nsteps:\n  - { name: Stop, on: pom, for: [a, a], service.stop: { name: '${item}' } }\n";
+    let planned = plan_text(&test_group(), runbook);
     let ids: Vec<String> = planned.expect("planned").steps().map(|step| step.id.to_string()).collect();
     assert_eq!(ids, ["1[1]", "1[2]"]);
 }

@@ -6,40 +6,27 @@ use baton_model::{
     expression::{Expression, TemplateRenderer},
     plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
 };
-use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::{Value, json};
 
-use crate::{example::ProductExample, group_state, request};
+use crate::{example::ProductExample, find_step, task_hosts};
 
 fn example() -> ProductExample {
     ProductExample::read("persistent-chat", "example.yaml")
 }
 
 fn plan_shipped(runbook: &str, group: &ProductExample) -> ExecutionPlan {
-    let (group, runbook) = group.expand(runbook);
-    let primary = if runbook.name.as_str() == "failover" { "atlanta" } else { "dallas" };
-    let primary = primary.parse().expect("a name");
-    let situation =
-        GroupPlanningState { primary, member_statuses: BTreeMap::new(), facts: BTreeMap::new(), ..group_state() };
-    let request = PlanRequest { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
-    plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{fault}"))
+    let primary = if runbook == "failover" { "atlanta" } else { "dallas" };
+    group.plan(runbook, primary, &[]).unwrap_or_else(|fault| panic!("{fault}"))
 }
 
 fn parameters(step: &PlanStep) -> &Value {
-    match &step.work {
-        StepOperation::Act { tasks } if !tasks.is_empty() => &tasks[0].params,
-        _ => &Value::Null,
-    }
+    step.tasks().first().map_or(&Value::Null, |task| &task.params)
 }
 
 /// Returns the index of the first step that runs the named PowerShell cmdlet or Baton action.
 fn step_position(plan: &ExecutionPlan, name: &str) -> usize {
-    let is_match = |step: &PlanStep| match &step.work {
-        StepOperation::Act { tasks } => {
-            tasks.iter().any(|task| task.action == name || task.params["run"]["cmdlet"] == name)
-        }
-        _ => false,
-    };
+    let is_match =
+        |step: &PlanStep| step.tasks().iter().any(|task| task.action == name || task.params["run"]["cmdlet"] == name);
     plan.steps().position(is_match).unwrap_or_else(|| panic!("no step does {name}"))
 }
 
@@ -64,10 +51,8 @@ fn topology_check_and_confirmations_run_before_first_change() {
 fn failback_checks_pool_state_at_both_sites() {
     let plan = plan_shipped("failback", &example());
     let step = plan.steps().nth(step_position(&plan, "Get-CsPersistentChatState")).expect("the step exists");
-    let StepOperation::Act { tasks } = &step.work else { panic!("{}", step.name) };
-    let queried: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
-    assert_eq!(queried, ["dal-tools.litwareinc.com", "atl-tools.litwareinc.com"]);
-    assert!(tasks.iter().all(|task| task.params["run"] == task.params["get"]), "it changes nothing");
+    assert_eq!(task_hosts(step), ["dal-tools.litwareinc.com", "atl-tools.litwareinc.com"]);
+    assert!(step.tasks().iter().all(|task| task.params["run"] == task.params["get"]), "it changes nothing");
 }
 
 #[test]
@@ -82,10 +67,8 @@ fn only_essential_steps_run_while_persistent_chat_is_down() {
     let sets = |step: &&PlanStep| parameters(step)["run"]["cmdlet"] == "Set-CsPersistentChatActiveServer";
     let outage = steps.iter().skip_while(|step| !sets(step)).skip(1).take_while(|step| !sets(step));
     let works: Vec<(&str, &Value)> = outage
-        .filter_map(|step| match &step.work {
-            StepOperation::Act { tasks } => Some((tasks[0].action.as_str(), &tasks[0].params["kind"])),
-            _ => None,
-        })
+        .filter_map(|step| step.tasks().first())
+        .map(|task| (task.action.as_str(), &task.params["kind"]))
         .collect();
     let null = &Value::Null;
     assert_eq!(works, [("mssql.backup", &json!("tail")), ("mssql.restore", null), ("exec.powershell", null)]);
@@ -175,9 +158,7 @@ fn non_sysadmin_login_is_rejected_before_run_starts() {
         let asks =
             |step: &&PlanStep| parameters(step)["sql"].as_str().is_some_and(|sql| sql.contains("IS_SRVROLEMEMBER"));
         let step = plan.steps().find(asks).expect("the plan checks for sysadmin");
-        let StepOperation::Act { tasks } = &step.work else { panic!("{}", step.name) };
-        let queried: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
-        assert_eq!(queried, hosts, "{runbook}");
+        assert_eq!(task_hosts(step), hosts, "{runbook}");
         assert!(step.refusal.is_some(), "{runbook}");
     }
 }
@@ -187,8 +168,7 @@ fn non_sysadmin_login_is_rejected_before_run_starts() {
 #[test]
 fn failback_terminates_connections_only_if_old_database_exists() {
     let plan = plan_shipped("failback", &example());
-    let step =
-        plan.steps().find(|step| step.name == "Close all connections to the old mgc").expect("the plan has the step");
+    let step = find_step(&plan, "Close all connections to the old mgc");
     let StepCondition::Deferred(when) = &step.condition else { panic!("{:?}", step.condition) };
     let when = Expression::parse(when).expect("an expression");
     for (found, is_done) in [

@@ -10,7 +10,7 @@ use baton_model::{
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::json;
 
-use crate::{describe_result, example::ProductExample, group_state, request};
+use crate::{describe_result, example::ProductExample, find_step, group_state, has_action, request};
 
 /// Returns the example group of Horizon DaaS appliances (servers). `kind` is `provider` or `tenant`.
 fn appliances(kind: &str) -> ProductExample {
@@ -82,25 +82,13 @@ fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_member() {
 
 #[test]
 fn promote_before_any_failover_is_refused_by_the_product() {
-    let (group, runbook) = appliances("provider").expand("promote");
-    let request = PlanRequest { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
-    let state = GroupPlanningState { member_statuses: BTreeMap::new(), facts: BTreeMap::new(), ..group_state() };
-    let message = describe_result(plan(&group, &runbook, &state, &request));
+    let message = describe_result(appliances("provider").plan("promote", "db1", &[]));
     assert!(message.starts_with("BTN-0139 ") && message.contains("has never failed over"), "{message}");
 }
 
 #[test]
 fn rejoin_is_planned_without_an_earlier_failover() {
-    let (group, runbook) = appliances("provider").expand("rejoin");
-    let inputs = BTreeMap::from([("member".to_owned(), "b".to_owned())]);
-    let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
-    let state = GroupPlanningState {
-        primary: "a".parse().expect("a name"),
-        member_statuses: BTreeMap::new(),
-        facts: BTreeMap::new(),
-        ..group_state()
-    };
-    let message = describe_result(plan(&group, &runbook, &state, &request));
+    let message = describe_result(appliances("provider").plan("rejoin", "a", &[("member", "b")]));
     assert!(message.starts_with("planned: "), "{message}");
 }
 
@@ -137,9 +125,7 @@ fn horizon_switchover_checks_same_services_before_and_after_outage() {
         let services = |precheck: bool| -> BTreeSet<String> {
             let stages = plan.stages.iter().filter(|stage| stage.precheck == precheck);
             let steps = stages.flat_map(|stage| &stage.steps).filter(|step| step.refusal.is_some() == precheck);
-            let tasks =
-                steps.flat_map(|step| if let StepOperation::Act { tasks } = &step.work { &tasks[..] } else { &[] });
-            let asked = tasks.filter(|task| task.action == "service.running");
+            let asked = steps.flat_map(PlanStep::tasks).filter(|task| task.action == "service.running");
             asked.map(|task| format!("{} {}", task.host, task.params)).collect()
         };
         assert_eq!(services(true).len(), 6, "three services of two appliances");
@@ -160,10 +146,7 @@ fn starting_horizon_service_has_ten_minute_timeout() {
     ];
     for (runbook, group, inputs) in cases {
         let plan = plan_shipped(runbook, &appliances(group), inputs).expect("a plan");
-        let starts = |step: &&PlanStep| match &step.work {
-            StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "service.start"),
-            _ => false,
-        };
+        let starts = |step: &&PlanStep| has_action(step, "service.start");
         let times: BTreeSet<TimeSpan> = plan.steps().filter(starts).map(|step| step.timeout).collect();
         assert_eq!(times, BTreeSet::from([TimeSpan::from_secs(600)]), "{runbook}");
     }
@@ -192,11 +175,7 @@ fn horizon_switchover_edits_files_before_moving_slony_origin() {
         let plan = plan_shipped("switchover", &appliances(group), &[]).expect("a plan");
         // Returns, for each file-editing step, the number of hosts on which a rollback restores the old file.
         let edits = |steps: &[&PlanStep]| -> Vec<usize> {
-            let is_edit = |work: &StepOperation| match work {
-                StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "file.properties"),
-                _ => false,
-            };
-            steps.iter().filter(|step| is_edit(&step.work)).map(|step| step.undo.len()).collect()
+            steps.iter().filter(|step| has_action(step, "file.properties")).map(|step| step.undo.len()).collect()
         };
         let steps: Vec<&PlanStep> = plan.steps().collect();
         let moves = steps.iter().position(|step| step.undo.iter().any(|task| task.action == "slony.move_set"));
@@ -229,11 +208,7 @@ fn promotion_rollback_starts_application_service_only_on_primary() {
         let group = appliances(group);
         let plan = plan_shipped(runbook, &group, inputs).expect("a plan");
         let hosts = |action: &str, undone: bool| -> BTreeSet<String> {
-            let tasks = plan.steps().flat_map(|step| match &step.work {
-                _ if undone => &step.undo[..],
-                StepOperation::Act { tasks } => &tasks[..],
-                _ => &[],
-            });
+            let tasks = plan.steps().flat_map(|step| if undone { &step.undo[..] } else { step.tasks() });
             tasks.filter(|task| task.action == action).map(|task| task.host.to_string()).collect()
         };
         assert_eq!(hosts("service.stop", false).len(), 2, "{runbook}: it is stopped on both");
@@ -313,8 +288,7 @@ fn av_setup_marker_file_is_checked_only_when_configured() {
         let plan = plan_shipped("failover", &group, &[]).expect("a plan");
         let step =
             plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("the plan has the av-setup step");
-        let StepOperation::Act { tasks } = &step.work else { panic!("the step has no tasks") };
-        tasks[0].params["unless"]["argv"].as_array().and_then(|argv| argv.last().cloned())
+        step.tasks()[0].params["unless"]["argv"].as_array().and_then(|argv| argv.last().cloned())
     };
     assert_eq!(marker_path(""), None);
     assert_eq!(marker_path("av_setup_done: /var/av-setup.done"), Some(json!("/var/av-setup.done")));
@@ -326,10 +300,9 @@ fn av_setup_marker_file_is_checked_only_when_configured() {
 fn failover_precheck_warns_about_passwords_in_slony_paths() {
     let plan = plan_shipped("failover", &appliances("tenant"), &[]).expect("a plan");
     let name = "Check that Slony's paths contain no passwords";
-    let step = plan.steps().find(|step| step.name == name).expect("the plan has the password check");
+    let step = find_step(&plan, name);
     assert!(step.id.is_precheck() && step.on_failure == StepFailurePolicy::Continue);
-    let StepOperation::Act { tasks } = &step.work else { panic!("the step has no tasks") };
-    assert!(tasks[0].params["sql"].as_str().is_some_and(|sql| sql.contains(" _slony.sl_path ")));
+    assert!(step.tasks()[0].params["sql"].as_str().is_some_and(|sql| sql.contains(" _slony.sl_path ")));
 }
 
 /// Disk space must be checked in advance, because the dump is taken during the outage, after the schema has been
@@ -339,10 +312,7 @@ fn dump_disk_space_is_prechecked_only_when_copying_database() {
     let group = appliances("tenant");
     let asked = |copy: &str| {
         let plan = plan_shipped("failover", &group, &[("copy_database", copy)]).expect("a plan");
-        let asks = |step: &&PlanStep| match &step.work {
-            StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "host.room"),
-            _ => false,
-        };
+        let asks = |step: &&PlanStep| has_action(step, "host.room");
         let takes_place = |step: &&PlanStep| !matches!(step.condition, StepCondition::Never(_));
         plan.steps().filter(takes_place).find(asks).map(|step| step.id.is_precheck())
     };
@@ -360,17 +330,13 @@ fn failover_verifies_databases_are_readable_before_dropping_schema() {
     let at = |is_match: &dyn Fn(&PlanStep) -> bool| {
         steps.iter().position(|step| is_match(step)).expect("the plan has the step")
     };
-    let does = |step: &PlanStep, action: &str| match &step.work {
-        StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == action),
-        _ => false,
-    };
     let order = [
         at(&|step| step.id.is_precheck() && step.name == "Check that the primary's databases are readable"),
-        at(&|step| does(step, "service.stop")),
-        at(&|step| does(step, "slony.caught_up")),
+        at(&|step| has_action(step, "service.stop")),
+        at(&|step| has_action(step, "slony.caught_up")),
         at(&|step| matches!(step.work, StepOperation::Transfer { .. })),
-        at(&|step| does(step, "slony.drop")),
-        at(&|step| does(step, "slony.copy")),
+        at(&|step| has_action(step, "slony.drop")),
+        at(&|step| has_action(step, "slony.copy")),
     ];
     assert!(order.is_sorted(), "{order:?}");
 }

@@ -4,7 +4,7 @@ use baton_model::{
     group::Group,
     outcome::Fault,
     parse::parse_group,
-    plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
+    plan::{ExecutionPlan, StepCondition, StepOperation},
 };
 use baton_planner::{PlanRequest, plan, window_overlap::check_window_overlap};
 use serde_json::{Value, json};
@@ -27,17 +27,6 @@ fn plan_runbook(group: &Group, runbook: &str, inputs: &[(&str, &str)]) -> Result
     )
 }
 
-fn steps(plan: &ExecutionPlan) -> Vec<&PlanStep> {
-    plan.steps().collect()
-}
-
-fn first_params(step: &PlanStep) -> &Value {
-    match &step.work {
-        StepOperation::Act { tasks } => &tasks[0].params,
-        other => panic!("no task: {other:?}"),
-    }
-}
-
 #[test]
 fn numbers_are_coerced_to_strings_only_for_string_parameters() {
     let runbook = "steps:
@@ -46,10 +35,10 @@ fn numbers_are_coerced_to_strings_only_for_string_parameters() {
 ";
     let plan =
         plan_runbook(&group("port: 5432, open: true,", ""), runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
-    let steps = steps(&plan);
+    let steps = Vec::from_iter(plan.steps());
     let expected = json!({ "argv": ["/bin/x", "5432", "true"], "environment": { "PORT": "5432" } });
-    assert_eq!(first_params(steps[0]), &expected);
-    assert_eq!(first_params(steps[1])["port"], json!(5432));
+    assert_eq!(steps[0].tasks()[0].params, expected);
+    assert_eq!(steps[1].tasks()[0].params["port"], json!(5432));
 }
 
 #[test]
@@ -62,8 +51,8 @@ steps:
 ";
     let group = group("", "");
     let plan = plan_runbook(&group, runbook, &[("back", "db2")]).unwrap_or_else(|fault| panic!("{fault}"));
-    let steps = steps(&plan);
-    assert_eq!((&plan.inputs["back"], first_params(steps[0])), (&json!("db2"), &json!({ "name": "10.0.0.2" })));
+    let steps = Vec::from_iter(plan.steps());
+    assert_eq!((&plan.inputs["back"], &steps[0].tasks()[0].params), (&json!("db2"), &json!({ "name": "10.0.0.2" })));
     let rejoined = StepOperation::Rejoin { member: "db2".parse().expect("a name") };
     assert!(steps[1].work == rejoined && steps[2].work == rejoined, "{:?}", steps[1].work);
     assert_eq!(
@@ -99,7 +88,7 @@ steps:
 ";
     let plan = plan_runbook(&group("", ""), runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
     assert_eq!(plan.scope.get("done"), Some(&Value::Null));
-    let steps = steps(&plan);
+    let steps = Vec::from_iter(plan.steps());
     let [only] = steps.as_slice() else { panic!("one step: {steps:?}") };
     assert_eq!(only.condition, StepCondition::Deferred("done != null".to_owned()));
 }
@@ -111,7 +100,7 @@ fn value_substituted_in_quoted_expression_is_escaped() {
         let query = format!("sql.query: {{ connection: c, sql: select 1 as n, expect: {expect:?} }}");
         let runbook = format!("steps:\n  - {{ on: pom, {query} }}\n");
         let plan = plan_runbook(&group(vars, connection), &runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
-        first_params(plan.steps().next().expect("a step"))["expect"].clone()
+        plan.steps().next().expect("a step").tasks()[0].params["expect"].clone()
     };
     let city = "rows[0].n == '${vars.city}'";
     assert_eq!(expected("city: L'Aquila,", city), json!(r"rows[0].n == 'L\'Aquila'"));
@@ -130,8 +119,8 @@ fn host_without_site_inherits_site_of_its_member() {
   - { name: \"Stop ${item}\", on: pom, for: [a], when: item == 'b', service.stop: { name: x } }
 ";
     let plan = plan_runbook(&group, runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
-    let steps = steps(&plan);
-    assert_eq!(first_params(steps[0]), &json!({ "name": "east" }));
+    let steps = Vec::from_iter(plan.steps());
+    assert_eq!(steps[0].tasks()[0].params, json!({ "name": "east" }));
     assert_eq!((steps[0].name.as_str(), steps[1].name.as_str()), ("service.stop", "Stop a"));
 }
 
