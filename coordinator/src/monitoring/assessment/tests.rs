@@ -97,36 +97,24 @@ fn only_a_failing_promotion_is_a_problem_of_the_standby() {
 }
 
 #[test]
-fn standby_that_ignores_virtual_ip_only_prevents_switchover() {
+fn standby_that_misses_an_address_only_prevents_switchover() {
     let primary = json!({ "role": "primary", "system": "7", "timeline": 1, "synchronous": "" });
     let standby = json!({ "role": "standby", "system": "7", "timeline": 1, "synchronous": "", "upstream": "pg1:5432" });
-    for (of_primary, of_standby, expected) in [
-        (json!(["0.0.0.0"]), json!(["10.0.0.12"]), (true, 1)),
-        (json!(["10.0.0.11"]), json!(["10.0.0.12"]), (false, 1)),
-        (json!(["0.0.0.0"]), json!(["10.0.0.10", "10.0.0.12"]), (false, 0)),
-        (json!(["0.0.0.0"]), json!(["::"]), (false, 0)),
-        (json!(["0.0.0.0"]), json!([]), (false, 0)),
+    for (key, of_primary, of_standby, expected) in [
+        ("listens_at", json!(["0.0.0.0"]), json!(["10.0.0.12"]), (true, 1)),
+        ("listens_at", json!(["10.0.0.11"]), json!(["10.0.0.12"]), (false, 1)),
+        ("listens_at", json!(["0.0.0.0"]), json!(["10.0.0.10", "10.0.0.12"]), (false, 0)),
+        ("listens_at", json!(["0.0.0.0"]), json!(["::"]), (false, 0)),
+        ("listens_at", json!(["0.0.0.0"]), json!([]), (false, 0)),
+        ("unbound_addresses", json!([]), json!(["10.0.0.12"]), (true, 1)),
+        ("unbound_addresses", json!(["172.17.0.1"]), json!(["172.17.0.1"]), (false, 1)),
+        ("unbound_addresses", json!(["10.0.0.11"]), json!([]), (false, 0)),
     ] {
-        let round = (1, json!({ "listens_at": of_primary }), json!({ "listens_at": of_standby }));
+        let case = format!("{key}: {of_primary}, {of_standby}");
+        let round = (1, json!({ key: of_primary }), json!({ key: of_standby }));
         let member = assess_standby(&PostgreSql, [&primary, &standby], &[round]);
-        assert_eq!(member.problem, None);
-        assert_eq!((member.would_serve_worse(), member.status.database_problems.len()), expected, "{member:?}");
-    }
-}
-
-#[test]
-fn standby_with_unbound_address_only_prevents_switchover() {
-    let primary = json!({ "role": "primary", "system": "7", "timeline": 1, "synchronous": "" });
-    let standby = json!({ "role": "standby", "system": "7", "timeline": 1, "synchronous": "", "upstream": "pg1:5432" });
-    for (of_primary, of_standby, expected) in [
-        (json!([]), json!(["10.0.0.12"]), (true, 1)),
-        (json!(["172.17.0.1"]), json!(["172.17.0.1"]), (false, 1)),
-        (json!(["10.0.0.11"]), json!([]), (false, 0)),
-    ] {
-        let round = (1, json!({ "unbound_addresses": of_primary }), json!({ "unbound_addresses": of_standby }));
-        let member = assess_standby(&PostgreSql, [&primary, &standby], &[round]);
-        assert_eq!(member.problem, None);
-        assert_eq!((member.would_serve_worse(), member.status.database_problems.len()), expected, "{member:?}");
+        assert_eq!(member.problem, None, "{case}");
+        assert_eq!((member.would_serve_worse(), member.status.database_problems.len()), expected, "{case}");
     }
 }
 
