@@ -116,6 +116,14 @@ impl FencingFixture {
         FencingTestLeader { sessions, lease_renewal, term, fencing: FencingTracker::default() }
     }
 
+    /// Returns a leader that has recorded that `h1` holds its lease.
+    async fn leader_with_h1_holding(&self) -> FencingTestLeader {
+        let mut leader = self.leader();
+        leader.receive_report("h1", self.index(), 5, false);
+        assert_eq!(leader.tick(self, None).await, "h1 holds");
+        leader
+    }
+
     /// Builds a role transfer that starts waiting now for the leases of `hosts`. The leases of `ended` have already
     /// ended.
     fn transfer(&self, hosts: &[&str], ended: &[&str]) -> PendingLeaseExpiryWait {
@@ -141,6 +149,15 @@ struct FencingTestLeader {
 }
 
 impl FencingTestLeader {
+    fn context<'a>(&'a self, fixture: &'a FencingFixture) -> FencingContext<'a> {
+        FencingContext {
+            log: &fixture.log,
+            sessions: &self.sessions,
+            lease_renewal: &self.lease_renewal,
+            term: self.term,
+        }
+    }
+
     fn receive_report(&self, host: &str, index: u64, lease_left: u64, quiet: bool) {
         self.receive_full_report(
             host,
@@ -231,9 +248,7 @@ fn describe_command(command: &LogCommand) -> String {
 #[tokio::test]
 async fn retry_or_leader_change_does_not_make_host_count_as_fenced() {
     let fixture = FencingFixture::new().await;
-    let mut leader = fixture.leader();
-    leader.receive_report("h1", fixture.index(), 5, false);
-    assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
+    let mut leader = fixture.leader_with_h1_holding().await;
     let transfer = fixture.transfer(&["h1"], &[]);
     leader.receive_report("h1", transfer.index, 0, false);
     assert_eq!(leader.tick(&fixture, Some(&transfer)).await, "", "the stop timeout has not elapsed");
@@ -256,9 +271,7 @@ async fn retry_or_leader_change_does_not_make_host_count_as_fenced() {
 #[tokio::test]
 async fn disconnected_host_counts_as_fenced_once_its_lease_expires() {
     let fixture = FencingFixture::new().await;
-    let mut leader = fixture.leader();
-    leader.receive_report("h1", fixture.index(), 5, false);
-    assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
+    let mut leader = fixture.leader_with_h1_holding().await;
     leader.disconnect("h1");
     let transfer = fixture.transfer(&["h1", "h2"], &[]);
     assert_eq!(leader.tick(&fixture, Some(&transfer)).await, "", "the granted lease may still be valid");
@@ -302,9 +315,7 @@ async fn host_with_nothing_to_stop_still_blocks_failover_until_lease_expires() {
 #[tokio::test]
 async fn lease_expiry_does_not_fence_host_that_cannot_stop_components() {
     let fixture = FencingFixture::new().await;
-    let mut leader = fixture.leader();
-    leader.receive_report("h1", fixture.index(), 5, false);
-    assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
+    let mut leader = fixture.leader_with_h1_holding().await;
     let unable =
         LeaseReport { unable: Some("its policy does not allow it".to_owned()), ..lease_report(fixture.index()) };
     leader.receive_full_report("h1", unable.clone());
@@ -317,9 +328,7 @@ async fn lease_expiry_does_not_fence_host_that_cannot_stop_components() {
 #[tokio::test]
 async fn restarted_agent_can_still_be_fenced_by_lease_expiry() {
     let fixture = FencingFixture::new().await;
-    let mut leader = fixture.leader();
-    leader.receive_report("h1", fixture.index(), 5, false);
-    assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
+    let mut leader = fixture.leader_with_h1_holding().await;
     // Simulate a restart of both agents: their lease reports say that they have not yet checked whether they can stop
     // their components.
     let untried = LeaseReport { untried: true, ..lease_report(fixture.index()) };
@@ -376,40 +385,26 @@ fn order_on(host: &str) -> PendingTaskOrder {
 #[tokio::test]
 async fn task_on_unreachable_host_is_skipped_exactly_at_lease_expiry() {
     let fixture = FencingFixture::new().await;
-    let mut leader = fixture.leader();
-    leader.receive_report("h1", fixture.index(), 5, false);
-    assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
+    let leader = fixture.leader_with_h1_holding().await;
     leader.lease_renewal.record_grant(&name("g"), &name("h1"), &LEASE);
     leader.disconnect("h1");
-    let skip_delay = |leader: &FencingTestLeader, host: &str| {
-        let context = FencingContext {
-            log: &fixture.log,
-            sessions: &leader.sessions,
-            lease_renewal: &leader.lease_renewal,
-            term: leader.term,
-        };
-        leader.fencing.skip_delay(&context, &order_on(host), Duration::from_secs(7))
-    };
+    let skip_delay =
+        |host: &str| leader.fencing.skip_delay(&leader.context(&fixture), &order_on(host), Duration::from_secs(7));
     let expiry = LEASE.guaranteed_expiry().to_std();
-    assert_eq!(skip_delay(&leader, "h1"), Some(expiry));
+    assert_eq!(skip_delay("h1"), Some(expiry));
     fixture.clock.advance_ms(expiry.as_millis() as u64 - 1);
-    assert_eq!(skip_delay(&leader, "h1"), Some(Duration::from_millis(1)));
+    assert_eq!(skip_delay("h1"), Some(Duration::from_millis(1)));
     fixture.clock.advance_ms(1);
-    assert_eq!(skip_delay(&leader, "h1"), Some(Duration::ZERO));
-    assert_eq!(skip_delay(&leader, "h2"), None, "h2 never acknowledged its lease, and waiting does not change that");
-    assert_eq!(skip_delay(&leader, "h3"), Some(Duration::from_secs(7)), "a standby has no lease");
+    assert_eq!(skip_delay("h1"), Some(Duration::ZERO));
+    assert_eq!(skip_delay("h2"), None, "h2 never acknowledged its lease, and waiting does not change that");
+    assert_eq!(skip_delay("h3"), Some(Duration::from_secs(7)), "a standby has no lease");
 }
 
 #[tokio::test]
 async fn dispatched_task_timeout_allows_for_slow_host_clock() {
     let fixture = FencingFixture::new().await;
     let leader = fixture.leader();
-    let context = FencingContext {
-        log: &fixture.log,
-        sessions: &leader.sessions,
-        lease_renewal: &leader.lease_renewal,
-        term: leader.term,
-    };
+    let context = leader.context(&fixture);
     let timeout = TimeSpan(LEASE.stop_within.0 * 2);
     let order = PendingTaskOrder { timeout, dispatched: true, ..order_on("h1") };
     // Advance to the worst case: the task started at the very end of the lease, and the host's clock runs slow by one
@@ -542,9 +537,7 @@ async fn set_failsafe_mode(fixture: &FencingFixture, failsafe_mode: bool) {
 async fn failsafe_lease_does_not_expire_while_standbys_replicate() {
     let fixture = FencingFixture::new().await;
     set_failsafe_mode(&fixture, true).await;
-    let mut leader = fixture.leader();
-    leader.receive_report("h1", fixture.index(), 5, false);
-    assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
+    let mut leader = fixture.leader_with_h1_holding().await;
     leader.disconnect("h1");
     fixture.expire_leases();
     assert_eq!(leader.tick(&fixture, Some(&fixture.transfer(&["h1"], &[]))).await, "");
