@@ -272,10 +272,7 @@ async fn drill_requires_permission_for_failback_runbook() {
         let drills = format!("drills: {{ there: failover, back: {back}, every: 90d, window: noon }}\n");
         let api = api(directory.path(), &format!("{runbooks}{drills}")).await;
         let access = baton_model::parse::parse_access("access.yaml", ACCESS).expect("a valid access file");
-        api.proposer
-            .propose(api.proposer.local_actor(), "", None, LogCommand::DefineAccess { access })
-            .await
-            .expect("the access rules are applied");
+        api.proposer.propose_own("", LogCommand::DefineAccess { access }).await.expect("the access rules are applied");
         let request = ActRequest { verb: "drill".to_owned(), group: "shop".to_owned(), ..ActRequest::default() };
         let result = api.authorize_act(&ChangeActor::Operator("shift".to_owned()), OperatorApiCall::Schedule, &request);
         assert_eq!(result.is_ok(), is_allowed, "{result:?}");
@@ -462,7 +459,7 @@ mod slow {
         let api = api(directory.path(), UNFENCED).await;
         let access = baton_model::parse::parse_access("access.yaml", ACCESS).expect("a valid access file");
         let define = LogCommand::DefineAccess { access };
-        api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("the access rules are applied");
+        api.proposer.propose_own("", define).await.expect("the access rules are applied");
         let server = TlsTestServer::serve(directory.path(), api.clone()).await;
         let channels: Vec<Channel> = CALLERS.iter().map(|(name, role)| server.channel(name, role)).collect();
         let mut clients: Vec<TestOperatorClient> = channels.iter().cloned().map(TestOperatorClient::new).collect();

@@ -11,7 +11,7 @@ use baton_model::{
     replication::StandbyPromotionReadiness,
     time::TimeSpan,
 };
-use baton_status::view::{ClusterView, RunbookReadinessView};
+use baton_status::view::RunbookReadinessView;
 use serde_json::json;
 
 use super::*;
@@ -78,25 +78,8 @@ fn status(primary: ComponentHealth) -> SystemStatusView {
         .insert("failover".parse().expect("a name"), RunResultCounts { succeeded: 3, ..RunResultCounts::default() });
     let lease = view.lease.as_mut().expect("the group has a lease");
     lease.holders.insert("db1".parse().expect("a name"), Some(TimeSpan(7_300)));
-    let (leader, now) = (Some("c1".to_owned()), Moment(1));
-    let cluster = ClusterView {
-        leader,
-        term: 1,
-        generation: 1,
-        applied: 9,
-        level: None,
-        members: Vec::new(),
-        waiting: Vec::new(),
-        audit: None,
-        mute: Vec::new(),
-        now,
-        revoked: Default::default(),
-        hosts_ahead: Default::default(),
-        restore_pending: None,
-        recovery_obstacle: None,
-        revocation_ids: Default::default(),
-    };
-    SystemStatusView::new(cluster, vec![view])
+    let cluster = json!({ "leader": "c1", "term": 1, "generation": 1, "applied": 9, "members": [], "now": 1 });
+    SystemStatusView::new(serde_json::from_value(cluster).expect("a cluster view"), vec![view])
 }
 
 /// Renders all metrics of a leader.

@@ -58,6 +58,15 @@ fn channel(fields: Value) -> NotificationChannel {
     serde_json::from_value(fields).expect("a channel")
 }
 
+/// Stores secrets, and returns the `[secrets]` table for them.
+fn secrets_table(directory: &Path, secrets: &[(&str, &str)]) -> String {
+    for (name, value) in secrets {
+        fs::write(directory.join(name), value).expect("written");
+        fs::set_permissions(directory.join(name), fs::Permissions::from_mode(0o600)).expect("mode set");
+    }
+    format!("[secrets]\ndirectory = {directory:?}\n")
+}
+
 /// Reads one complete HTTP request.
 async fn read_request(io: &mut BoxedByteStream) -> String {
     let mut read = Vec::new();
@@ -98,12 +107,7 @@ async fn receiver(response: &'static str, tls: Option<TlsAcceptor>) -> (u16, Joi
 #[tokio::test]
 async fn signed_webhook_errors_do_not_reveal_secrets() {
     let directory = tempfile::tempdir().expect("a directory");
-    for (name, value) in [("path", "hunter2"), ("key", "hunter3")] {
-        let path = directory.path().join(name);
-        fs::write(&path, value).expect("written");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("mode set");
-    }
-    let sender = test_sender(&format!("[secrets]\ndirectory = {:?}\n", directory.path()));
+    let sender = test_sender(&secrets_table(directory.path(), &[("path", "hunter2"), ("key", "hunter3")]));
     let (port, received) = receiver("204 No Content\r\n\r\n", None).await;
     let to = |port: u16, secret: &str| {
         let url = json!({ "pieces": [{ "text": format!("http://127.0.0.1:{port}/") }, { "secret": "path" }] });

@@ -26,11 +26,7 @@ async fn notifier(directory: &std::path::Path) -> AlertNotifier {
 async fn apply_config(notifier: &AlertNotifier, text: &str) -> Arc<NotificationConfig> {
     let source = DefinitionSource { path: "notices.yaml".to_owned(), text: text.to_owned() };
     let define = LogCommand::DefineNotices { source, events: false };
-    notifier
-        .proposer
-        .propose(notifier.proposer.local_actor(), "", None, define)
-        .await
-        .expect("the notifications file is applied");
+    notifier.proposer.propose_own("", define).await.expect("the notifications file is applied");
     notifier.current_config().expect("the file is valid")
 }
 
@@ -77,11 +73,7 @@ async fn leader_without_quorum_does_not_resend_delivered_notification() {
             command: None,
         }];
         let raise_alert = LogCommand::NoteMatters { begun, ended: Vec::new(), forgotten: Vec::new() };
-        notifier
-            .proposer
-            .propose(notifier.proposer.local_actor(), "", None, raise_alert)
-            .await
-            .expect("the alert is recorded");
+        notifier.proposer.propose_own("", raise_alert).await.expect("the alert is recorded");
     };
     let deliver = async || {
         notifier.deliver_pending(0, &file);

@@ -6,6 +6,9 @@ use baton_model::author::ChangeAuthor;
 use super::*;
 use crate::fixtures::{UNFENCED, group_file, planned, stored};
 
+const DAY: u64 = 86_400_000;
+const DRILLS: &str = "drills: { there: failover, back: failover, every: 90d, window: noon }\n";
+const FAILOVER: &str = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
 const STEPS: &str = "steps:\n  - { on: new.database, service.start: { name: db } }\n  - role.transfer: {}\n";
 
 fn scheduled_run(plan: ExecutionPlan) -> ScheduledRun {
@@ -110,10 +113,8 @@ fn drill_is_blocked_if_failback_would_miss_maintenance_window() {
 
 #[test]
 fn next_drill_is_scheduled_in_first_maintenance_window_after_interval() {
-    const DAY: u64 = 86_400_000;
     let drills = "drills: { there: failover, back: failover, stay: 1h, every: 90d, window: noon }\n";
-    let (definition, mut group) =
-        stored(&format!("{UNFENCED}{drills}"), "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+    let (definition, mut group) = stored(&format!("{UNFENCED}{drills}"), FAILOVER);
     let noon = |day: u64| Some(Moment(day * DAY + DAY / 2));
     let next = |group: &state::Group, day: u64| next_drill(group, &definition, Moment(day * DAY));
     // The group was defined on day 0, so its first drill is due on day 90.
@@ -129,10 +130,7 @@ fn next_drill_is_scheduled_in_first_maintenance_window_after_interval() {
 /// Regression test: a missed run used to block all later drills until an operator cancelled it.
 #[test]
 fn missed_scheduled_run_stops_blocking_drills_after_one_week() {
-    const DAY: u64 = 86_400_000;
-    let drills = "drills: { there: failover, back: failover, every: 90d, window: noon }\n";
-    let (definition, mut group) =
-        stored(&format!("{UNFENCED}{drills}"), "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+    let (definition, mut group) = stored(&format!("{UNFENCED}{DRILLS}"), FAILOVER);
     let (_, plan) = planned(UNFENCED, STEPS);
     let missed = ScheduledRun { at: Moment(100 * DAY), missed: Some("db2 is lost".to_owned()), ..scheduled_run(plan) };
     assert!(
@@ -149,12 +147,9 @@ fn missed_scheduled_run_stops_blocking_drills_after_one_week() {
 
 #[test]
 fn scheduled_drill_becomes_outdated_after_config_or_role_change() {
-    const DAY: u64 = 86_400_000;
-    const DRILLS: &str = "drills: { there: failover, back: failover, every: 90d, window: noon }\n";
-    let failover = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
     let is_outdated = |text: &str, actor: ChangeActor, change: &dyn Fn(&mut state::Group)| {
-        let (definition, _) = stored(&format!("{UNFENCED}{DRILLS}"), failover);
-        let (_, mut group) = stored(text, failover);
+        let (definition, _) = stored(&format!("{UNFENCED}{DRILLS}"), FAILOVER);
+        let (_, mut group) = stored(text, FAILOVER);
         let drill = DrillRun { back: definition.drills.as_ref().map(drill_failback) };
         let by = ChangeAuthor { who: actor, when: Moment(1), why: String::new() };
         let scheduled = ScheduledRun {
@@ -190,8 +185,7 @@ fn scheduled_drill_becomes_outdated_after_config_or_role_change() {
 
 #[test]
 fn rehearsal_is_tried_once_per_window_until_one_passes() {
-    const DAY: u64 = 86_400_000;
-    let (mut definition, mut group) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+    let (mut definition, mut group) = stored(UNFENCED, FAILOVER);
     let schedule = serde_json::json!({ "every": "7d", "window": "noon", "runbook": "failover" });
     definition.rehearsal = Some(serde_json::from_value(schedule).expect("a schedule"));
     let noon = |day: u64| Moment(day * DAY + DAY / 2);

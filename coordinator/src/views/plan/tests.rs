@@ -53,6 +53,15 @@ fn plan_warns_that_unreachable_host_would_be_skipped() {
     );
 }
 
+/// Whether the dry run's error `code` in the step `later` counts as certain although `earlier` runs first.
+fn predicts_failure(earlier: &str, later: &str, code: &str) -> bool {
+    let steps = format!(
+        "steps:\n  - role.transfer: {{}}\n  - {{ on: new.database, {earlier} }}\n  - {{ on: new.database, {later} }}\n"
+    );
+    let (_, plan) = planned(&group_file(), &steps);
+    !failures_after_transfer(&plan, &[observed_task("3", "db2", None, Some(code))]).is_empty()
+}
+
 #[test]
 fn plan_ignores_dry_run_failure_that_earlier_step_may_resolve() {
     let edit = "file.replace: { path: /etc/app/db.conf, find: a, with: b }";
@@ -67,12 +76,7 @@ fn plan_ignores_dry_run_failure_that_earlier_step_may_resolve() {
         ("file.template: { path: /etc/app/db.conf, content: a }", edit.to_owned(), false),
         ("service.start: { name: db }", query.to_owned(), false),
     ] {
-        let steps = format!(
-            "steps:\n  - role.transfer: {{}}\n  - {{ on: new.database, {earlier} }}\n  - {{ on: new.database, {later} }}\n"
-        );
-        let (_, plan) = planned(&group_file(), &steps);
-        let failures = failures_after_transfer(&plan, &[observed_task("3", "db2", None, Some("BTN-0528"))]);
-        assert_eq!(!failures.is_empty(), is_predicted, "{earlier}, then {later}");
+        assert_eq!(predicts_failure(earlier, &later, "BTN-0528"), is_predicted, "{earlier}, then {later}");
     }
 }
 
@@ -86,12 +90,7 @@ fn plan_ignores_missing_executable_that_earlier_step_may_create() {
             ("exec.run: { argv: [/bin/mount, /opt/app] }", false),
         ] {
             let later = format!("{action}: {{ argv: [/opt/app/hook] }}");
-            let steps = format!(
-                "steps:\n  - role.transfer: {{}}\n  - {{ on: new.database, {earlier} }}\n  - {{ on: new.database, {later} }}\n"
-            );
-            let (_, plan) = planned(&group_file(), &steps);
-            let failures = failures_after_transfer(&plan, &[observed_task("3", "db2", None, Some("BTN-0441"))]);
-            assert_eq!(!failures.is_empty(), is_predicted, "{earlier}, then {later}");
+            assert_eq!(predicts_failure(earlier, &later, "BTN-0441"), is_predicted, "{earlier}, then {later}");
         }
     }
 }

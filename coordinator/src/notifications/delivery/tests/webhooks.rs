@@ -11,15 +11,6 @@ use super::*;
 
 const ACCEPTED: &str = "200 OK\r\ncontent-length: 0\r\n\r\n";
 
-/// Stores secrets, and returns the `[secrets]` table for them.
-fn secrets_table(directory: &Path, secrets: &[(&str, &str)]) -> String {
-    for (name, value) in secrets {
-        fs::write(directory.join(name), value).expect("written");
-        fs::set_permissions(directory.join(name), fs::Permissions::from_mode(0o600)).expect("mode set");
-    }
-    format!("[secrets]\ndirectory = {directory:?}\n")
-}
-
 fn yaml_channel(fields: &str) -> NotificationChannel {
     let file = parse_notices("n", &format!("notices: shop\nchannels: {{ c: {{ {fields} }} }}\n"));
     file.unwrap_or_else(|faults| panic!("{faults:#?}")).channels["c"].clone()
