@@ -47,10 +47,14 @@ fn group_samples(of: &[(&str, &HostSamples)]) -> GroupSamples {
     BTreeMap::from([(ag(), hosts)])
 }
 
+fn estimate_from(samples: &[(&str, &HostSamples)]) -> DataLossEstimate {
+    DataLossEstimate::from_samples(&group_samples(samples), &failover_hosts(), NOW)
+}
+
 fn estimate_for(primary: Vec<Value>, target: Vec<Value>) -> DataLossEstimate {
     let primary = host_samples("SQL1", "PRIMARY", primary, ago(14));
     let target = host_samples("SQL2", "SECONDARY", target, ago(1));
-    DataLossEstimate::from_samples(&group_samples(&[("db1", &primary), ("db2", &target)]), &failover_hosts(), NOW)
+    estimate_from(&[("db1", &primary), ("db2", &target)])
 }
 
 fn with_field(mut row: Value, key: &str, value: Value) -> Value {
@@ -138,7 +142,7 @@ fn failover_ready_flag_is_ignored_when_stale_or_suspended() {
         let row = with_field(row("a", "SQL2", true, 800, "05"), "is_failover_ready", json!(true));
         let target =
             host_samples("SQL2", "SECONDARY", vec![with_field(row, "is_suspended", json!(suspended))], ago(seen));
-        DataLossEstimate::from_samples(&group_samples(&[("db1", &primary), ("db2", &target)]), &failover_hosts(), NOW)
+        estimate_from(&[("db1", &primary), ("db2", &target)])
     };
     let good = ready(2, false);
     assert_eq!(good.databases[0].loss, EstimatedLoss::NothingIfReady { seen: ago(2) });
@@ -169,8 +173,7 @@ fn loss_estimate_uses_last_primary_status_sampled_before_quorum_loss() {
         primary.update(host_samples("SQL1", "RESOLVING", vec![nulls.clone()], ago(seen)).latest);
     }
     let target = host_samples("SQL2", "RESOLVING", vec![row("a", "SQL2", true, 800, "05")], ago(1));
-    let estimate =
-        DataLossEstimate::from_samples(&group_samples(&[("db1", &primary), ("db2", &target)]), &failover_hosts(), NOW);
+    let estimate = estimate_from(&[("db1", &primary), ("db2", &target)]);
     assert_eq!(estimate.databases[0].loss, EstimatedLoss::AtMost { commits: TimeSpan(2000), since: TimeSpan(40_000) });
     assert_eq!(
         estimate.cautions,
@@ -199,11 +202,11 @@ fn estimate_uses_primary_report_if_target_position_is_missing() {
 #[test]
 fn missing_samples_yield_unknown_loss_with_reason() {
     let target = host_samples("SQL2", "RESOLVING", vec![row("a", "SQL2", true, 800, "05")], ago(1));
-    let alone = DataLossEstimate::from_samples(&group_samples(&[("db2", &target)]), &failover_hosts(), NOW);
+    let alone = estimate_from(&[("db2", &target)]);
     assert_eq!(alone.verdict(), "a: unknown: the primary was never sampled");
     assert!(alone.cautions.contains(&"sample ag: no data from db1".to_owned()), "{:?}", alone.cautions);
     let primary = host_samples("SQL1", "PRIMARY", vec![row("a", "SQL1", true, 900, "07")], ago(14));
-    let missing = DataLossEstimate::from_samples(&group_samples(&[("db1", &primary)]), &failover_hosts(), NOW);
+    let missing = estimate_from(&[("db1", &primary)]);
     assert_eq!(missing.verdict(), "a: unknown: the target was never sampled");
     let elsewhere = estimate_for(vec![row("a", "SQL1", true, 900, "07")], vec![]);
     assert!(elsewhere.verdict().starts_with("a: unknown: the database has not joined"), "{}", elsewhere.verdict());
@@ -217,8 +220,7 @@ fn missing_samples_yield_unknown_loss_with_reason() {
     );
     let mut garbled = host_samples("SQL1", "PRIMARY", vec![], ago(14));
     garbled.latest.data = json!({ "databases": [{}] });
-    let garbled =
-        DataLossEstimate::from_samples(&group_samples(&[("db1", &garbled), ("db2", &target)]), &failover_hosts(), NOW);
+    let garbled = estimate_from(&[("db1", &garbled), ("db2", &target)]);
     assert!(garbled.cautions.iter().any(|caution| caution.contains("cannot parse the result from db1")), "{garbled:?}");
 }
 
@@ -253,8 +255,7 @@ fn multiple_or_unexpected_primaries_produce_warnings() {
     let row = || vec![row("a", "SQL1", true, 900, "07")];
     let primary = host_samples("SQL1", "PRIMARY", row(), ago(14));
     let target = host_samples("SQL2", "PRIMARY", vec![super::tests::row("a", "SQL2", true, 950, "08")], ago(1));
-    let both =
-        DataLossEstimate::from_samples(&group_samples(&[("db1", &primary), ("db2", &target)]), &failover_hosts(), NOW);
+    let both = estimate_from(&[("db1", &primary), ("db2", &target)]);
     assert!(both.cautions.contains(&"SQL2 (db2) reported the PRIMARY role 1 s ago".to_owned()), "{:?}", both.cautions);
     let mut three = failover_hosts();
     three.sampled_hosts.insert(ag(), vec![host("db1"), host("db2"), host("db3")]);

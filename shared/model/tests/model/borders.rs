@@ -1,12 +1,10 @@
 //! Checks that knowledge of operating systems, actions and databases is confined to their own modules.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::collections::BTreeSet;
 
 use baton_test_kit::repository;
+
+use crate::{product_code, rust_files};
 
 /// The only modules that may use OS-specific APIs. Where Linux and Windows differ, a module has a separate file for
 /// each OS.
@@ -58,35 +56,17 @@ const LINUX_ONLY_FILES: [&str; 3] = [
 /// Linux-specific terms that must not appear in messages shown on Windows.
 const LINUX_ONLY_TERMS: [&str; 5] = ["LimitNOFILE", "SIGHUP", "chmod ", "chown ", "journalctl"];
 
-/// Collects product source files. Tests are exempt from these checks.
-fn collect_sources(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display())) {
-        let path = entry.expect("an entry").path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if path.is_dir() && !["tests", "target"].contains(&name) {
-            collect_sources(&path, found);
-        } else if name.ends_with(".rs") && !["tests.rs", "test_support.rs"].contains(&name) {
-            found.push(path);
-        }
-    }
-}
-
 /// Returns the source files under the directories `parts` for which `is_wanted` is true. `is_wanted` receives the
 /// file's path and its code, with tests and comments removed.
 fn find_matching_files(parts: &[&str], is_wanted: impl Fn(&str, &str) -> bool) -> BTreeSet<String> {
     let root = repository::root();
-    let mut files = Vec::new();
-    for part in parts {
-        collect_sources(&root.join(part), &mut files);
-    }
+    let skipped = ["tests", "target", "tests.rs", "test_support.rs"];
+    let files = Vec::from_iter(parts.iter().flat_map(|part| rust_files(&root.join(part), &skipped)));
     assert!(files.len() > 100, "too few source files found; has the layout changed?");
     let mut found = BTreeSet::new();
     for file in files {
-        let text = fs::read_to_string(&file).expect("a source file is text");
-        let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        let lines: Vec<&str> = product.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
         let name = file.strip_prefix(root).expect("the file is under the workspace root").to_str().expect("text");
-        if is_wanted(name, &lines.join("\n")) {
+        if is_wanted(name, &product_code(&file)) {
             found.insert(name.to_owned());
         }
     }

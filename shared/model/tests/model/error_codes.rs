@@ -1,30 +1,17 @@
 //! Checks that the error catalogue has exactly the error codes used in the sources.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::collections::BTreeSet;
 
 use baton_test_kit::repository;
 use regex::Regex;
 
-/// Appends the product code under `directory`. Tests are excluded: they write codes as literals, to pin the numbers.
-fn append_product_code(directory: &Path, code: &mut String) {
-    let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
-    for path in entries.map(|entry| entry.expect("an entry").path()) {
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if path.is_dir() && !["tests", "target", "errors"].contains(&name) {
-            append_product_code(&path, code);
-        } else if name.ends_with(".rs") && !["tests.rs", "test_support.rs"].contains(&name) {
-            let text = fs::read_to_string(&path).expect("a source file is text");
-            let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-            code.extend(product.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")));
-        }
-    }
-}
+use crate::{product_code, rust_files};
 
+/// Tests are excluded: they write codes as literals, to pin the numbers.
 fn find_in_product_code(pattern: &str) -> BTreeSet<String> {
-    let mut code = String::new();
-    ["shared", "coordinator", "agent", "cli"]
-        .iter()
-        .for_each(|part| append_product_code(&repository::path(part), &mut code));
+    let skipped = ["tests", "target", "errors", "tests.rs", "test_support.rs"];
+    let files = ["shared", "coordinator", "agent", "cli"].map(|part| rust_files(&repository::path(part), &skipped));
+    let code: String = files.iter().flatten().map(|file| product_code(file)).collect();
     Regex::new(pattern).expect("a pattern").find_iter(&code).map(|found| found.as_str().to_owned()).collect()
 }
 

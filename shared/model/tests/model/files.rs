@@ -21,27 +21,16 @@ fn format_diagnostics(diagnostics: &[ConfigDiagnostic]) -> String {
     diagnostics.iter().map(|diagnostic| format!("{diagnostic}\n")).collect()
 }
 
-fn sample_group() -> Group {
-    parse::parse_group("group.yaml", &sample("group.yaml"))
-        .unwrap_or_else(|faults| panic!("{}", format_diagnostics(&faults)))
-}
-
-fn sample_runbook() -> Runbook {
-    parse::parse_runbook("runbook.yaml", &sample("runbook.yaml"))
-        .unwrap_or_else(|faults| panic!("{}", format_diagnostics(&faults)))
-}
-
 #[test]
 fn sample_files_are_valid_individually_and_together() {
-    sample_group();
-    sample_runbook();
     let files = ["group.yaml", "runbook.yaml"].map(|name| (name.to_owned(), sample(name)));
     assert_eq!(format_diagnostics(&lint::check_files(&files)), "");
 }
 
 #[test]
 fn parsed_group_and_runbook_round_trip_through_json() {
-    let (group, runbook) = (sample_group(), sample_runbook());
+    let group = parse::parse_group("group.yaml", &sample("group.yaml")).expect("a group");
+    let runbook = parse::parse_runbook("runbook.yaml", &sample("runbook.yaml")).expect("a runbook");
     let stored = serde_json::to_string(&group).expect("json");
     assert_eq!(serde_json::from_str::<Group>(&stored).expect("a group"), group);
     let stored = serde_json::to_string(&runbook).expect("json");

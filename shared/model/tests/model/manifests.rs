@@ -1,13 +1,11 @@
 //! Checks the Cargo manifests: crates depend only on lower layers, every dependency is used, and no `#[test]` is in a
 //! target that has `test = false`.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use baton_test_kit::repository;
+
+use crate::rust_files;
 
 /// Dependencies used only by generated code.
 const GENERATED_CODE_DEPENDENCIES: [(&str, &str); 1] = [("baton-bench", "tonic-prost")];
@@ -154,20 +152,8 @@ impl WorkspacePackage {
     }
 
     fn source(&self, directories: &[&str]) -> String {
-        let mut text = String::new();
-        directories.iter().for_each(|directory| read(&self.directory.join(directory), &mut text));
-        text
-    }
-}
-
-/// Appends all Rust source under `path` to `text`.
-fn read(path: &Path, text: &mut String) {
-    if path.is_dir() {
-        let entries =
-            fs::read_dir(path).expect("the directory is readable").map(|entry| entry.expect("an entry").path());
-        entries.for_each(|entry| read(&entry, text));
-    } else if path.is_file() && path.extension().is_some_and(|extension| extension == "rs") {
-        text.push_str(&fs::read_to_string(path).expect("Rust is text"));
+        let files = directories.iter().flat_map(|directory| rust_files(&self.directory.join(directory), &[]));
+        files.map(repository::read).collect()
     }
 }
 

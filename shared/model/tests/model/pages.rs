@@ -1,9 +1,9 @@
 //! Checks the manual against the code: its examples are valid, and every action and parameter is described.
 
-use std::{fs, path::Path};
-
 use baton_model::lint;
 use baton_test_kit::repository;
+
+use crate::rust_files;
 
 mod actions;
 
@@ -43,32 +43,17 @@ fn access_file_example_is_valid() {
     assert_eq!(faults, "");
 }
 
-/// Appends all Rust source under a directory to `found`.
-fn collect_source_text(directory: &Path, found: &mut String) {
-    for entry in fs::read_dir(directory).expect("a directory").flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            collect_source_text(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push_str(&fs::read_to_string(&path).expect("a source file is text"));
-        }
-    }
-}
-
 #[test]
 fn testing_guide_references_only_existing_tests() {
-    let root = repository::root();
-    let page = fs::read_to_string(root.join("tests/README.md")).expect("tests/README.md");
+    let page = repository::read("tests/README.md");
     // Treat a snake_case identifier of at least four words as a test name.
     let is_test_name = |name: &&str| {
         name.matches('_').count() > 2 && name.chars().all(|c| c.is_ascii_lowercase() || c == '_' || c.is_ascii_digit())
     };
     let named: Vec<&str> = page.split('`').skip(1).step_by(2).filter(is_test_name).collect();
     assert!(named.len() > 20, "{named:?}");
-    let mut sources = String::new();
-    for part in ["shared", "coordinator", "agent", "cli", "tests"] {
-        collect_source_text(&root.join(part), &mut sources);
-    }
+    let files = ["shared", "coordinator", "agent", "cli", "tests"].map(|part| rust_files(&repository::path(part), &[]));
+    let sources: String = files.iter().flatten().map(repository::read).collect();
     let exists = |name: &str| ["(", "<"].iter().any(|next| sources.contains(&format!("fn {name}{next}")));
     let missing: Vec<&&str> = named.iter().filter(|name| !exists(name)).collect();
     assert!(missing.is_empty(), "tests/README.md names tests that do not exist: {missing:?}");

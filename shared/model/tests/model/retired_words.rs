@@ -1,12 +1,11 @@
 //! Rejects retired words in identifiers and in the command line's help. CONTRIBUTING.md has the rules for names.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::fs;
 
 use baton_test_kit::repository;
 use regex::Regex;
+
+use crate::rust_files;
 
 /// Each retired word, and the term to use instead.
 const RETIRED: [(&str, &str); 22] = [
@@ -37,17 +36,6 @@ const RETIRED: [(&str, &str); 22] = [
 /// Names that are spelled this way on disk, on the wire, in JSON or as a log field.
 const RELEASED_NAMES: [&str; 4] = ["BeginAnew", "RecordTold", "only_told", "patience = ?"];
 
-fn collect_sources(directory: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(directory).expect("a directory") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() && !["generated", "node_modules", "target"].iter().any(|name| path.ends_with(name)) {
-            collect_sources(&path, files);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            files.push(path);
-        }
-    }
-}
-
 /// Describes each use of a retired word in the text. Identifiers are split at underscores and capital letters.
 fn find_retired_words(text: &str) -> Vec<String> {
     let text = RELEASED_NAMES.iter().fold(text.to_owned(), |text, name| text.replace(name, ""));
@@ -74,7 +62,7 @@ fn identifiers_contain_no_retired_word() {
     .expect("a pattern");
     let mut files = Vec::new();
     for directory in ["agent", "cli", "coordinator", "proto", "shared", "tests"] {
-        collect_sources(&repository::path(directory), &mut files);
+        files.extend(rust_files(&repository::path(directory), &["generated", "node_modules", "target"]));
     }
     assert!(files.len() > 1000, "only {} source files were found", files.len());
     let mut violations = Vec::new();
