@@ -6,11 +6,16 @@ use serde_json::{Value, json};
 use super::*;
 use crate::verdict::probes_show_service;
 
+fn with_fields(mut object: Value, fields: &Value) -> Value {
+    fields.as_object().expect("fields").iter().for_each(|(name, value)| object[name] = value.clone());
+    object
+}
+
 /// Builds the view of a healthy group, with the given fields overridden.
 fn group(fields: Value) -> GroupView {
     let host =
         |name: &str, by: &[&str]| json!({ "name": name, "groups": ["shop"], "reached_by": by, "not_reached_by": [] });
-    let mut view = json!({
+    let view = json!({
         "name": "shop", "description": "", "primary": "a", "epoch": 4, "primary_since": 1000, "revision": 1,
         "limits": [],
         "members": [
@@ -23,10 +28,7 @@ fn group(fields: Value) -> GroupView {
             { "component": "db", "host": "db2", "member": "b", "exclusive": true, "health": "stopped" },
         ],
     });
-    for (name, value) in fields.as_object().expect("fields") {
-        view[name] = value.clone();
-    }
-    serde_json::from_value(view).expect("a valid group view")
+    serde_json::from_value(with_fields(view, &fields)).expect("a valid group view")
 }
 
 fn run(phase: &str, why: &str, waiting: bool) -> Value {
@@ -130,10 +132,7 @@ fn owed_steps_hide_remedy_for_outage_only_if_catch_up_can_run() {
         let mut view = group(json!({
             "components": [component("db1", "a", "failed")],
             "owed": { "run": "shop-7", "since": 1, "cause": "aborted", "steps": ["archive"], "is_retried": false },
-            "replication": {
-                "required_acks": 0, "standbys": [], "configured_acks": 0, "changing": false, "disabled": false,
-                "fencing": "quorum", "failsafe_mode": false, "possibly_diverged": [],
-            },
+            "replication": replication(json!({ "required_acks": 0, "standbys": [], "configured_acks": 0, "fencing": "quorum" })),
         }));
         let status = json!({ "sample": "replication", "host": "db1", "role": role, "state": "unknown" });
         view.members[0].replication = serde_json::from_value(status).unwrap();
@@ -189,11 +188,7 @@ fn every_alert_has_severity_and_suggested_command() {
     let unreachable =
         |name: &str| json!({ "name": name, "groups": [], "reached_by": [], "not_reached_by": ["c1", "c2"] });
     let author = json!({ "who": { "kind": "operator", "name": "ana" }, "when": 5, "why": "a disk is replaced" });
-    let automatic = |fields: Value| {
-        let mut view = json!({ "mode": "on", "what": "", "watches": ["db"] });
-        view.as_object_mut().expect("fields").extend(fields.as_object().expect("fields").clone());
-        json!({ "automatic": view })
-    };
+    let automatic = |fields: Value| json!({ "automatic": with_fields(json!({ "mode": "on", "what": "", "watches": ["db"] }), &fields) });
     let member = |name: &str, primary: bool, standing: &str, host: Value| {
         let back = "baton run shop back";
         json!({ "name": name, "primary": primary, "standing": standing, "hosts": [host], "way_back": back })
@@ -461,8 +456,7 @@ fn certificate_expiry_escalates_from_warning_to_critical() {
 #[test]
 fn config_drift_raises_alert_unless_configured_to_only_report() {
     let drift = |more: Value| {
-        let mut view = json!({ "name": "logins", "host": "db2", "with": "db1", "since": 7 });
-        view.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
+        let view = with_fields(json!({ "name": "logins", "host": "db2", "with": "db1", "since": 7 }), &more);
         alert_summary(&group(json!({ "alike": [view] })))
     };
     let (lines, message) = drift(json!({ "missing": ["app"] }));
@@ -603,12 +597,11 @@ fn detached_replica_that_blocks_log_truncation_raises_alert() {
 
 /// The view of a group with a `replication` section and one synchronous standby, with the given fields overridden.
 fn replication(fields: Value) -> Value {
-    let mut view = json!({
+    let view = json!({
         "required_acks": 1, "standbys": ["db2"], "configured_acks": 1, "changing": false, "disabled": false,
         "fencing": "lease", "failsafe_mode": false, "possibly_diverged": [],
     });
-    fields.as_object().expect("fields").iter().for_each(|(name, value)| view[name] = value.clone());
-    view
+    with_fields(view, &fields)
 }
 
 fn rejoin_repair(attempts: Value) -> Value {
