@@ -39,18 +39,7 @@ pub enum LogShippingJobType {
 fn add_job(world: &mut SimulationState, instance: &str, name: &str, kind: LogShippingJobKind) -> Guid {
     let id = world.guid();
     let created = world.clock;
-    let job = SqlAgentJob {
-        id,
-        name: name.to_owned(),
-        enabled: true,
-        what: kind,
-        created,
-        started: None,
-        stopped: None,
-        succeeded: false,
-        runs: 0,
-        schedules: vec![1],
-    };
+    let job = SqlAgentJob { id, name: name.to_owned(), enabled: true, what: kind, created, schedules: vec![1] };
     if let Some(server) = world.servers.get_mut(instance) {
         server.msdb.jobs.push(job);
     }

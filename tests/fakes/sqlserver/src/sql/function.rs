@@ -231,23 +231,6 @@ pub fn call(
                 None => SqlValue::Null,
             }
         }
-        "object_id" => {
-            let name = text(0).unwrap_or_default().replace(['[', ']'], "").to_lowercase();
-            let parts: Vec<&str> = name.split('.').collect();
-            let (database, table) = match parts[..] {
-                [database, _, table] => (database.to_owned(), table),
-                [_, table] | [table] => (reader.session().database.clone(), table),
-                _ => return Ok(SqlValue::Null),
-            };
-            if super::view::exists(&name) {
-                return Ok(SqlValue::Int(-103_085_222));
-            }
-            let tables = reader.tables(&database)?;
-            tables
-                .keys()
-                .position(|item| item == table)
-                .map_or(SqlValue::Null, |at| SqlValue::Int(1_000_000 + at as i32))
-        }
         "object_name" => return Err(SqlError::new(195, &[short])),
         "session_context" => {
             let key = text(0).unwrap_or_default();
@@ -419,8 +402,9 @@ pub fn return_type(
         "suser_sid" => SqlType::VarBinary { length: 85 },
         "db_name" | "suser_sname" | "suser_name" | "original_login" | "user_name" | "current_user" | "schema_name"
         | "host_name" | "app_name" | "program_name" => nvarchar(128),
-        "is_srvrolemember" | "has_perms_by_name" | "datediff" | "datepart" | "len" | "datalength" | "charindex"
-        | "object_id" => SqlType::Int,
+        "is_srvrolemember" | "has_perms_by_name" | "datediff" | "datepart" | "len" | "datalength" | "charindex" => {
+            SqlType::Int
+        }
         "datediff_big" => SqlType::BigInt,
         "fn_hadr_is_primary_replica" => SqlType::Bit,
         "newid" => SqlType::UniqueIdentifier,

@@ -9,7 +9,6 @@ use super::run::{require_permission, result_set};
 use super::shipping;
 use super::syntax::{SqlExecuteStatement, SqlExpression};
 use super::value::{cast, format_value, integer, nvarchar};
-use super::view;
 use crate::interface::{SqlResponsePart, SqlType, SqlValue};
 use crate::world::SqlError;
 use crate::world::server::ServerPermission;
@@ -85,17 +84,6 @@ pub fn execute(
             call.check_argument_names(&["@loginame"])?;
             result_set(who2_rows(batch, context))
         }
-        "xp_dirtree" => {
-            let directory = call.required("@path", 0)?;
-            let depth = call.number("@depth", 1).unwrap_or(0);
-            let files = call.number("@file", 2).unwrap_or(0) != 0;
-            result_set(view::files::tree(&batch.reader(context), &directory, depth, files))
-        }
-        "sp_getapplock" | "sp_releaseapplock" | "xp_cmdshell" => return Err(SqlError::new(2812, &[&name])),
-        "sp_help_log_shipping_monitor" => {
-            require_sysadmin(batch, context)?;
-            result_set(view::monitor(&batch.reader(context)))
-        }
         "sp_delete_database_backuphistory" => {
             require_sysadmin(batch, context)?;
             call.check_argument_names(&["@database_name"])?;
@@ -105,7 +93,6 @@ pub fn execute(
             msdb.restores.retain(|restore| !restore.database.eq_ignore_ascii_case(&database));
             Vec::new()
         }
-        "sp_reset_connection" => Vec::new(),
         _ => match shipping::call(batch, context, &call)? {
             Some(answers) => answers,
             None => return Err(SqlError::new(2812, &[&execute.procedure.join(".")])),

@@ -22,7 +22,6 @@ pub struct SqlClientSession {
     pub application: String,
     pub client_host: String,
     pub read_only_intent: bool,
-    pub encrypted: bool,
     pub database: String,
     /// The value of the database's `epoch` counter when this session began using the database. If the counter has
     /// changed since, the database has changed role or state, and the session must be closed.
@@ -72,7 +71,6 @@ impl SqlSessionRegistry {
             application: login.application.clone(),
             client_host: login.client_host.clone(),
             read_only_intent: login.read_only_intent,
-            encrypted: login.encrypted,
             database: database.to_owned(),
             epoch: 0,
             connected_at: now,

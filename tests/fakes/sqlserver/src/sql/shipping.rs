@@ -7,9 +7,7 @@ pub mod jobs;
 
 use super::batch::{SqlBatchExecutor, SqlExecutionContext, done};
 use super::procedure::{StoredProcedureCall, require_sysadmin};
-use super::run::result_set;
 use super::value::parse_guid;
-use super::view;
 use crate::interface::{SqlResponsePart, SqlValue};
 use crate::world::SqlError;
 use crate::world::log::Guid;
@@ -26,12 +24,8 @@ pub fn call(
 ) -> Result<Option<Vec<SqlResponsePart>>, SqlError> {
     let run: fn(&mut SqlExecutionContext<'_>, &StoredProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> =
         match call.procedure.as_str() {
-            "sp_help_log_shipping_secondary_database" => help_secondary,
-            "sp_help_log_shipping_secondary_primary" => help_secondary,
-            "sp_help_log_shipping_primary_database" => help_primary,
             "sp_delete_log_shipping_secondary_database" => delete_secondary,
             "sp_delete_log_shipping_primary_database" => delete_primary,
-            "sp_delete_log_shipping_primary_secondary" => delete_primary_secondary,
             "sp_add_log_shipping_primary_database" => add_primary,
             "sp_add_log_shipping_primary_secondary" => add_primary_secondary,
             "sp_add_log_shipping_secondary_primary" => add_secondary_primary,
@@ -58,40 +52,6 @@ fn guid_of(value: &SqlValue) -> Option<Guid> {
         SqlValue::Guid(guid) => Some(*guid),
         SqlValue::Text(text) => parse_guid(text),
         _ => None,
-    }
-}
-
-fn help_secondary(
-    context: &mut SqlExecutionContext<'_>,
-    call: &StoredProcedureCall,
-) -> Result<Vec<SqlResponsePart>, SqlError> {
-    let id = call.get("@secondary_id", 1).and_then(guid_of);
-    let name = call.text("@secondary_database", 0);
-    let primary = call.text("@primary_database", 1);
-    let msdb = msdb(context);
-    let found =
-        msdb.shipped_to.iter().flat_map(|entry| entry.databases.iter().map(move |database| (entry, database))).find(
-            |(entry, database)| {
-                id == Some(entry.id)
-                    || name.as_ref().is_some_and(|name| database.name.eq_ignore_ascii_case(name))
-                    || primary.as_ref().is_some_and(|primary| entry.primary_database.eq_ignore_ascii_case(primary))
-            },
-        );
-    match found {
-        Some((entry, database)) => Ok(result_set(view::shipping_secondary(entry, database))),
-        None => Err(SqlError::new(32014, &[&name.or(primary).unwrap_or_default()])),
-    }
-}
-
-fn help_primary(
-    context: &mut SqlExecutionContext<'_>,
-    call: &StoredProcedureCall,
-) -> Result<Vec<SqlResponsePart>, SqlError> {
-    let name = call.required("@database", 0)?;
-    let found = msdb(context).shipped_from.iter().find(|entry| entry.database.eq_ignore_ascii_case(&name));
-    match found {
-        Some(entry) => Ok(result_set(view::shipping_primary(entry))),
-        None => Err(SqlError::new(32009, &[&name])),
     }
 }
 
@@ -137,21 +97,6 @@ fn delete_primary(
     Ok(vec![done(None)])
 }
 
-fn delete_primary_secondary(
-    context: &mut SqlExecutionContext<'_>,
-    call: &StoredProcedureCall,
-) -> Result<Vec<SqlResponsePart>, SqlError> {
-    let name = call.required("@primary_database", 0)?;
-    let server = call.required("@secondary_server", 1)?;
-    let secondary = call.required("@secondary_database", 2)?;
-    let found = msdb(context).shipped_from.iter_mut().find(|entry| entry.database.eq_ignore_ascii_case(&name));
-    let Some(primary) = found else { return Err(SqlError::new(32009, &[&name])) };
-    primary.secondaries.retain(|(entry, database)| {
-        !(entry.eq_ignore_ascii_case(&server) && database.eq_ignore_ascii_case(&secondary))
-    });
-    Ok(vec![done(None)])
-}
-
 /// Adds the log shipping alert job, unless the instance already has one.
 fn add_alert_job(
     context: &mut SqlExecutionContext<'_>,
@@ -177,10 +122,6 @@ fn add_job(context: &mut SqlExecutionContext<'_>, name: &str, kind: LogShippingJ
         enabled: false,
         what: kind,
         created,
-        started: None,
-        stopped: None,
-        succeeded: false,
-        runs: 0,
         schedules: Vec::new(),
     };
     msdb(context).jobs.push(job);
@@ -379,7 +320,7 @@ fn start_job(
         ));
     }
     // As in SQL Server, `sp_start_job` does not report whether the job succeeded. The outcome is recorded in the
-    // `sysjobactivity` and `sysjobhistory` tables.
+    // `log_shipping_monitor_history_detail` table.
     let disconnected_sessions = jobs::run(context.world, context.instance, Some(context.sessions), job);
     context.to_disconnect.extend(disconnected_sessions);
     Ok(vec![done(None)])

@@ -271,7 +271,7 @@ pub enum SelectListItem {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum FromClauseSource {
-    Object { name: Vec<String>, arguments: Option<Vec<SqlExpression>>, alias: Option<String> },
+    Object { name: Vec<String>, alias: Option<String> },
     Derived { query: Box<SelectQuery>, alias: String, columns: Vec<String> },
     Values { rows: Vec<Vec<SqlExpression>>, alias: String, columns: Vec<String> },
     Join { kind: SqlJoinKind, left: Box<FromClauseSource>, right: Box<FromClauseSource>, on: Option<SqlExpression> },

@@ -9,11 +9,10 @@ mod server;
 mod sessions;
 mod msdb;
 mod shipping;
-pub mod files;
 
 use super::reader::SqlQueryContext;
 use super::rows::SqlResultSet;
-use crate::interface::{ResultSetColumn, SqlType, SqlValue};
+use crate::interface::{ResultSetColumn, SqlType};
 use crate::world::SqlError;
 use crate::world::log::UserTable;
 
@@ -25,34 +24,23 @@ const SYSTEM: &[(&str, SystemViewBuilder)] = &[
     ("availability_databases_cluster", groups::databases),
     ("availability_group_listeners", groups::listeners),
     ("availability_groups", groups::groups),
-    ("availability_groups_cluster", groups::groups),
-    ("availability_read_only_routing_lists", groups::routing_lists),
     ("availability_replicas", groups::replicas),
     ("certificates", security::certificates),
     ("database_mirroring", server::mirroring),
-    ("database_mirroring_endpoints", server::mirroring_endpoints),
-    ("database_recovery_status", server::recovery_status),
     ("databases", server::databases),
     ("dm_database_encryption_keys", security::encryption_keys),
-    ("dm_exec_connections", sessions::connections),
     ("dm_exec_requests", sessions::requests),
     ("dm_exec_sessions", sessions::sessions),
     ("dm_hadr_availability_group_states", states::group_states),
-    ("dm_hadr_availability_replica_cluster_nodes", groups::cluster_nodes),
-    ("dm_hadr_availability_replica_cluster_states", groups::replica_cluster_states),
     ("dm_hadr_availability_replica_states", states::replica_states),
     ("dm_hadr_cluster", groups::cluster),
     ("dm_hadr_cluster_members", groups::cluster_members),
     ("dm_hadr_database_replica_cluster_states", states::database_cluster_states),
     ("dm_hadr_database_replica_states", states::database_states),
-    ("dm_os_sys_info", server::system),
     ("dm_server_services", server::services),
     ("dm_tran_locks", sessions::locks),
-    ("endpoints", server::endpoints),
     ("master_files", server::files),
     ("server_principals", server::principals),
-    ("sql_logins", server::principals),
-    ("tables", server::tables),
 ];
 
 /// The supported `msdb.dbo` tables by name, each with the function that produces its rows.
@@ -68,35 +56,14 @@ const MSDB: &[(&str, SystemViewBuilder)] = &[
     ("log_shipping_secondary", shipping::secondary),
     ("log_shipping_secondary_databases", shipping::secondary_databases),
     ("restorehistory", msdb::restores),
-    ("sysjobactivity", msdb::job_activity),
-    ("sysjobhistory", msdb::job_history),
     ("sysjobs", msdb::jobs),
     ("sysjobschedules", msdb::job_schedules),
 ];
 
-pub use shipping::{monitor, shipping_primary, shipping_secondary};
-
-/// Whether a name is that of a system view.
-pub fn exists(name: &str) -> bool {
-    let short = name.trim_start_matches("master.").trim_start_matches("sys.");
-    SYSTEM.iter().any(|(known, _)| *known == short)
-        || MSDB.iter().any(|(known, _)| Some(*known) == name.strip_prefix("msdb.dbo."))
-}
-
-pub fn rows(
-    reader: &SqlQueryContext<'_>,
-    name: &[String],
-    arguments: Option<&[SqlValue]>,
-) -> Result<SqlResultSet, SqlError> {
+pub fn rows(reader: &SqlQueryContext<'_>, name: &[String]) -> Result<SqlResultSet, SqlError> {
     let lower: Vec<String> = name.iter().map(|part| part.to_lowercase()).collect();
     let parts: Vec<&str> = lower.iter().map(String::as_str).collect();
     let unknown = || SqlError::new(208, &[&name.join(".")]);
-    if let Some(arguments) = arguments {
-        return match parts[..] {
-            [.., "dm_os_enumerate_filesystem"] => files::enumerate(reader, arguments),
-            _ => Err(unknown()),
-        };
-    }
     let (database, system) = match parts[..] {
         ["sys", view] => (None, Some(view)),
         [database, "sys", view] => (Some(database), Some(view)),
@@ -118,7 +85,6 @@ pub fn rows(
     let (database, table) = match parts[..] {
         [table] | ["dbo", table] => (current, table),
         [database, "dbo" | "", table] => (database.to_owned(), table),
-        ["information_schema", "tables"] => return server::information_tables(reader),
         _ => return Err(unknown()),
     };
     if database == "msdb" {

@@ -133,10 +133,6 @@ pub struct SqlAgentJob {
     pub enabled: bool,
     pub what: LogShippingJobKind,
     pub created: i64,
-    pub started: Option<i64>,
-    pub stopped: Option<i64>,
-    pub succeeded: bool,
-    pub runs: i32,
     /// The ids of the job's schedules. Schedules never trigger a run in the simulator.
     pub schedules: Vec<i32>,
 }
@@ -158,10 +154,6 @@ impl MsdbDatabaseState {
 
     pub fn next_restore_id(&self) -> i32 {
         self.restores.last().map_or(0, |last| last.id) + 1
-    }
-
-    pub fn job_named(&self, name: &str) -> Option<&SqlAgentJob> {
-        self.jobs.iter().find(|job| job.name.eq_ignore_ascii_case(name))
     }
 
     pub fn secondary_of(&self, database: &str) -> Option<(&LogShippingSecondary, &LogShippingSecondaryDatabase)> {

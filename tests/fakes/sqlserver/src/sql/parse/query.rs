@@ -238,13 +238,6 @@ impl SqlParser<'_> {
             return Err(self.unexpected());
         }
         let name = self.multipart_name()?;
-        let arguments = if self.eat_symbol("(") {
-            let found = if self.is_symbol(")") { Vec::new() } else { self.list(SqlParser::expression)? };
-            self.expect_symbol(")")?;
-            Some(found)
-        } else {
-            None
-        };
         let alias = self.alias()?;
         // Skip table hints such as `WITH (NOLOCK)`.
         if self.is_word("WITH") && matches!(self.peek_at(1), SqlTokenKind::Symbol("(")) {
@@ -252,7 +245,7 @@ impl SqlParser<'_> {
             self.list(SqlParser::name)?;
             self.expect_symbol(")")?;
         }
-        Ok(FromClauseSource::Object { name, arguments, alias })
+        Ok(FromClauseSource::Object { name, alias })
     }
 
     pub(super) fn value_row(&mut self) -> Result<Vec<SqlExpression>, SqlError> {

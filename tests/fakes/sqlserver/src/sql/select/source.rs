@@ -26,8 +26,8 @@ impl SqlQueryContext<'_> {
         outer: Option<&RowEvaluationScope<'_>>,
     ) -> Result<FromClauseRows, SqlError> {
         match source {
-            FromClauseSource::Object { name, arguments, alias } => {
-                let rows = self.object(name, arguments.as_deref(), outer)?;
+            FromClauseSource::Object { name, alias } => {
+                let rows = view::rows(self, name)?;
                 let table_name = alias.as_deref().or(name.last().map(String::as_str)).unwrap_or("");
                 Ok(FromClauseRows { columns: bind_columns(table_name, &rows.columns), rows: rows.rows })
             }
@@ -58,23 +58,6 @@ impl SqlQueryContext<'_> {
             }
             FromClauseSource::Join { kind, left, right, on } => self.join(*kind, left, right, on.as_ref(), outer),
         }
-    }
-
-    fn object(
-        &self,
-        name: &[String],
-        arguments: Option<&[SqlExpression]>,
-        outer: Option<&RowEvaluationScope<'_>>,
-    ) -> Result<SqlResultSet, SqlError> {
-        let values = match arguments {
-            Some(arguments) => {
-                let empty = RowEvaluationScope::EMPTY;
-                let scope = outer.unwrap_or(&empty);
-                Some(arguments.iter().map(|item| self.value(item, scope)).collect::<Result<Vec<_>, _>>()?)
-            }
-            None => None,
-        };
-        view::rows(self, name, values.as_deref())
     }
 
     fn join(

@@ -55,12 +55,6 @@ pub fn run(
         Err(error) => (3, format!("*** Error: {} ({})", error.text, error.number)),
     };
     server.msdb.history.push(LogShippingHistoryEntry { agent, kind, session, database, status, at: now, message });
-    if let Some(job) = server.msdb.jobs.iter_mut().find(|entry| entry.id == job) {
-        job.started = Some(now);
-        job.stopped = Some(now);
-        job.succeeded = outcome.is_ok();
-        job.runs += 1;
-    }
     disconnected
 }
 

@@ -143,48 +143,6 @@ pub fn databases(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError>
     Ok(rows)
 }
 
-pub fn replica_cluster_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    reader.require_view_server_state()?;
-    let mut rows = SqlResultSet::of(&[
-        ("replica_id", GUID),
-        ("replica_server_name", nvarchar(256)),
-        ("group_id", GUID),
-        ("join_state", SqlType::TinyInt),
-        ("join_state_desc", nvarchar(60)),
-    ]);
-    for group in reader.world.groups.values() {
-        let Some(replica) = group.replicas.get(reader.instance) else { continue };
-        for (name, member) in &replica.known.members {
-            let joined = group.replicas.contains_key(name);
-            rows.push(vec![
-                SqlValue::Guid(member.id),
-                text(name),
-                SqlValue::Guid(group.id),
-                SqlValue::TinyInt(u8::from(joined)),
-                text(if joined { "JOINED_STANDALONE_INSTANCE" } else { "NOT_JOINED" }),
-            ]);
-        }
-    }
-    Ok(rows)
-}
-
-pub fn cluster_nodes(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    reader.require_view_server_state()?;
-    let mut rows = SqlResultSet::of(&[
-        ("group_name", nvarchar(256)),
-        ("replica_server_name", nvarchar(256)),
-        ("node_name", nvarchar(256)),
-    ]);
-    for group in reader.world.groups.values().filter(|group| group.cluster == AvailabilityGroupClusterType::Wsfc) {
-        let Some(replica) = group.replicas.get(reader.instance) else { continue };
-        for name in replica.known.members.keys() {
-            let node = reader.world.servers.get(name).map(|server| server.node.as_str());
-            rows.push(vec![text(&group.name), text(name), nullable(node, text)]);
-        }
-    }
-    Ok(rows)
-}
-
 pub fn listeners(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     let mut rows = SqlResultSet::of(&[
         ("group_id", GUID),
@@ -205,22 +163,6 @@ pub fn listeners(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError>
             SqlValue::Bit(true),
             text(format!("('IP Address: {host}')")),
         ]);
-    }
-    Ok(rows)
-}
-
-pub fn routing_lists(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    let mut rows =
-        SqlResultSet::of(&[("replica_id", GUID), ("routing_priority", SqlType::Int), ("read_only_replica_id", GUID)]);
-    for (_, replica) in visible_groups(reader) {
-        for member in replica.known.members.values() {
-            for (at, name) in member.routing_list.iter().enumerate() {
-                if let Some(other) = replica.known.members.get(name) {
-                    let priority = SqlValue::Int(i32::try_from(at + 1).unwrap_or(i32::MAX));
-                    rows.push(vec![SqlValue::Guid(member.id), priority, SqlValue::Guid(other.id)]);
-                }
-            }
-        }
     }
     Ok(rows)
 }

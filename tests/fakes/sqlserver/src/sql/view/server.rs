@@ -1,6 +1,6 @@
-//! Instance-level views: databases, files, logins, services and endpoints.
+//! Instance-level views: databases, files, logins and services.
 
-use super::{GUID, LSN, SYSNAME, nvarchar};
+use super::{GUID, SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
 use crate::sql::rows::{SqlResultSet, nullable, text};
@@ -117,33 +117,6 @@ pub fn files(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn recovery_status(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    let mut rows = SqlResultSet::of(&[
-        ("database_id", SqlType::Int),
-        ("database_guid", GUID),
-        ("family_guid", GUID),
-        ("last_log_backup_lsn", LSN),
-        ("recovery_fork_guid", GUID),
-        ("first_recovery_fork_guid", GUID),
-        ("fork_point_lsn", LSN),
-    ]);
-    for database in reader.server().databases.values() {
-        let log = reader.world.log_of(database);
-        let fork = &log.forks[database.fork];
-        let first = fork.parent.map_or(fork.id, |(parent, _)| log.forks[parent].id);
-        rows.push(vec![
-            SqlValue::Int(database.id),
-            SqlValue::Guid(database.family),
-            SqlValue::Guid(database.family),
-            nullable(database.log_backed_up_to, |lsn| SqlValue::Numeric(lsn.block())),
-            SqlValue::Guid(fork.id),
-            SqlValue::Guid(first),
-            nullable(fork.parent, |(_, at)| SqlValue::Numeric(at.block())),
-        ]);
-    }
-    Ok(rows)
-}
-
 /// Returns the database mirroring view. The simulator models only the role of a mirror.
 pub fn mirroring(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     let mut rows = SqlResultSet::of(&[
@@ -225,95 +198,6 @@ pub fn services(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> 
             SqlValue::Null,
             text("N"),
         ]);
-    }
-    Ok(rows)
-}
-
-pub fn system(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    reader.require_view_server_state()?;
-    let mut rows = SqlResultSet::of(&[("sqlserver_start_time", SqlType::DateTime), ("cpu_count", SqlType::Int)]);
-    rows.push(vec![SqlValue::DateTime(reader.server().started_at), SqlValue::Int(2)]);
-    Ok(rows)
-}
-
-pub fn endpoints(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    let mut rows = SqlResultSet::of(&[
-        ("name", SYSNAME),
-        ("endpoint_id", SqlType::Int),
-        ("protocol", SqlType::TinyInt),
-        ("protocol_desc", nvarchar(60)),
-        ("type", SqlType::TinyInt),
-        ("type_desc", nvarchar(60)),
-        ("state", SqlType::TinyInt),
-        ("state_desc", nvarchar(60)),
-    ]);
-    rows.push(vec![
-        text("TSQL Default TCP"),
-        SqlValue::Int(4),
-        SqlValue::TinyInt(2),
-        text("TCP"),
-        SqlValue::TinyInt(2),
-        text("TSQL"),
-        SqlValue::TinyInt(0),
-        text("STARTED"),
-    ]);
-    if reader.server().hadr_enabled {
-        rows.push(mirroring_endpoint());
-    }
-    Ok(rows)
-}
-
-fn mirroring_endpoint() -> Vec<SqlValue> {
-    vec![
-        text("Hadr_endpoint"),
-        SqlValue::Int(65536),
-        SqlValue::TinyInt(2),
-        text("TCP"),
-        SqlValue::TinyInt(4),
-        text("DATABASE_MIRRORING"),
-        SqlValue::TinyInt(0),
-        text("STARTED"),
-    ]
-}
-
-pub fn mirroring_endpoints(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    let mut rows = endpoints(reader)?;
-    rows.rows.retain(|row| row[4] == SqlValue::TinyInt(4));
-    rows.columns.extend(SqlResultSet::of(&[("role", SqlType::TinyInt), ("role_desc", nvarchar(60))]).columns);
-    for row in &mut rows.rows {
-        row.extend([SqlValue::TinyInt(3), text("ALL")]);
-    }
-    Ok(rows)
-}
-
-pub fn tables(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    let mut rows = SqlResultSet::of(&[
-        ("name", SYSNAME),
-        ("object_id", SqlType::Int),
-        ("type", SqlType::Char { length: 2 }),
-        ("type_desc", nvarchar(60)),
-    ]);
-    for (at, table) in reader.tables(&reader.session().database.clone())?.values().enumerate() {
-        rows.push(vec![
-            text(&table.name),
-            SqlValue::Int(1_000_000 + i32::try_from(at).unwrap_or(0)),
-            text("U"),
-            text("USER_TABLE"),
-        ]);
-    }
-    Ok(rows)
-}
-
-pub fn information_tables(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    let mut rows = SqlResultSet::of(&[
-        ("TABLE_CATALOG", SYSNAME),
-        ("TABLE_SCHEMA", SYSNAME),
-        ("TABLE_NAME", SYSNAME),
-        ("TABLE_TYPE", SqlType::VarChar { length: 10 }),
-    ]);
-    let database = reader.session().database.clone();
-    for table in reader.tables(&database)?.values() {
-        rows.push(vec![text(&database), text("dbo"), text(&table.name), text("BASE TABLE")]);
     }
     Ok(rows)
 }

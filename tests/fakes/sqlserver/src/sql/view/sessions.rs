@@ -1,6 +1,6 @@
-//! Views of this instance's sessions, requests, connections and locks.
+//! Views of this instance's sessions, requests and locks.
 
-use super::{GUID, SYSNAME, nvarchar};
+use super::{SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
 use crate::sql::rows::{SqlResultSet, nullable, text};
@@ -131,41 +131,6 @@ pub fn requests(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> 
             SqlValue::Int(elapsed),
             SqlValue::Binary(session.spid.to_be_bytes().to_vec()),
             SqlValue::BigInt(session.row_count),
-        ]);
-    }
-    Ok(rows)
-}
-
-pub fn connections(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
-    reader.require_view_server_state()?;
-    let mut rows = SqlResultSet::of(&[
-        ("session_id", SqlType::Int),
-        ("connect_time", SqlType::DateTime),
-        ("net_transport", nvarchar(40)),
-        ("protocol_type", nvarchar(40)),
-        ("encrypt_option", nvarchar(40)),
-        ("auth_scheme", nvarchar(40)),
-        ("client_net_address", SqlType::VarChar { length: 48 }),
-        ("local_net_address", SqlType::VarChar { length: 48 }),
-        ("local_tcp_port", SqlType::Int),
-        ("connection_id", GUID),
-    ]);
-    let (host, port) = reader.server().address.rsplit_once(':').unwrap_or(("127.0.0.1", "1433"));
-    for session in reader.sessions.all.values() {
-        let mut id = [0; 16];
-        id[..2].copy_from_slice(&session.spid.to_be_bytes());
-        id[2..10].copy_from_slice(&session.connected_at.to_be_bytes());
-        rows.push(vec![
-            SqlValue::Int(i32::from(session.spid)),
-            SqlValue::DateTime(session.connected_at),
-            text("TCP"),
-            text("TSQL"),
-            text(if session.encrypted { "TRUE" } else { "FALSE" }),
-            text("SQL"),
-            text("127.0.0.1"),
-            text(host),
-            SqlValue::Int(port.parse().unwrap_or(1433)),
-            SqlValue::Guid(id),
         ]);
     }
     Ok(rows)

@@ -112,13 +112,6 @@ fn restore_with_recovery_prevents_further_log_restores() {
     assert_eq!(simulator.execute("L", "RESTORE DATABASE [mgc] WITH RECOVERY").errors(), [3153, 3013]);
     let log = format!("RESTORE LOG [mgc] FROM DISK = N'{}' WITH NORECOVERY", files[0]);
     assert_eq!(simulator.execute("L", &log).errors(), [3117, 3013]);
-    assert_eq!(
-        simulator
-            .execute("L", "EXEC sp_help_log_shipping_secondary_database @secondary_database = N'mgc'")
-            .rows()
-            .len(),
-        1
-    );
     assert!(simulator.execute("L", "EXEC sp_delete_log_shipping_secondary_database mgc").succeeded());
     assert_eq!(
         simulator
