@@ -8,7 +8,6 @@ pub mod media;
 mod recover;
 
 use super::batch::{PendingSqlOperation, SqlBatchExecutor, SqlExecutionContext, SqlStatementResult, done};
-use super::run::info_message;
 use super::syntax::{
     BackupStatement, RestoreRecoveryOption, RestoreStatement, RestoreStatementKind, SqlExpression, SqlNameOrVariable,
 };
@@ -36,7 +35,6 @@ pub fn restore_command_name(kind: RestoreStatementKind) -> &'static str {
         RestoreStatementKind::HeaderOnly => "RESTORE HEADERONLY",
         RestoreStatementKind::FileListOnly => "RESTORE FILELIST",
         RestoreStatementKind::VerifyOnly => "RESTORE VERIFYONLY",
-        RestoreStatementKind::LabelOnly => "RESTORE LABELONLY",
     }
 }
 
@@ -114,9 +112,6 @@ fn check_backup_allowed(
     backup: &BackupStatement,
 ) -> Result<(), SqlError> {
     let database = world.database(instance, name).ok_or_else(|| SqlError::new(911, &[name]))?;
-    if backup.differential {
-        return Err(SqlError::unsupported("differential backups"));
-    }
     match database.state {
         DatabaseState::Online => {}
         DatabaseState::Restoring => return Err(SqlError::new(927, &[name])),
@@ -157,18 +152,10 @@ impl RunningSqlBackup {
             },
         );
         let set = result.map_err(|error| error.terminating(command))?;
-        let mut answers = Vec::new();
-        if self.options.stats {
-            for percent in ["10", "50", "100"] {
-                answers.push(SqlResponsePart::Message(info_message(3211, format!("{percent} percent processed."), 1)));
-            }
-        }
         let pages = (set.size / 8192).max(1).to_string();
         let seconds = format!("{}.{:03}", (set.finished - set.started) / 1000, (set.finished - set.started) % 1000);
         let message = SqlError::new(3014, &[command, &pages, &seconds, "1.000"]);
-        answers.extend(message.messages(1).into_iter().map(SqlResponsePart::Message));
-        answers.push(done(None));
-        Ok(answers)
+        Ok(message.messages(1).into_iter().map(SqlResponsePart::Message).chain([done(None)]).collect())
     }
 }
 

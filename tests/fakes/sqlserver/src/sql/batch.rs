@@ -312,17 +312,6 @@ impl SqlBatchExecutor {
         SqlStatementResult::Entered
     }
 
-    /// Executes a RETURN statement, which exits the current procedure or, outside a procedure, the batch.
-    pub fn leave(&mut self, context: &mut SqlExecutionContext<'_>) -> SqlStatementResult {
-        while let Some(frame) = self.frames.pop() {
-            if let SqlStackFrameKind::Procedure { outputs, into, database } = frame.kind {
-                self.leave_procedure(context, outputs, into, database);
-                break;
-            }
-        }
-        SqlStatementResult::Entered
-    }
-
     pub fn variables_mut(&mut self) -> &mut SqlVariableScope {
         if self.scopes.is_empty() {
             self.scopes.push(SqlVariableScope::new());

@@ -58,7 +58,7 @@ impl<'a> RowEvaluationScope<'a> {
     }
 }
 
-const AGGREGATES: &[&str] = &["count", "count_big", "max", "min", "sum", "avg", "string_agg"];
+const AGGREGATES: &[&str] = &["count", "max", "min"];
 
 pub fn is_aggregate(name: &[String]) -> bool {
     matches!(name, [item] if AGGREGATES.contains(&item.to_lowercase().as_str()))
@@ -90,7 +90,6 @@ pub fn children(expression: &SqlExpression) -> Vec<&SqlExpression> {
         | SqlExpression::Cast { value, .. } => vec![value],
         SqlExpression::Binary { left, right, .. } => vec![left, right],
         SqlExpression::In { value, list, .. } => std::iter::once(&**value).chain(list).collect(),
-        SqlExpression::Between { value, low, high, .. } => vec![value, low, high],
         SqlExpression::Like { value, pattern, .. } => vec![value, pattern],
         SqlExpression::Case { operand, whens, otherwise } => operand
             .iter()
@@ -140,12 +139,6 @@ impl SqlQueryContext<'_> {
                 let list: Vec<SqlValue> = rows.rows.into_iter().filter_map(|mut row| row.pop()).collect();
                 evaluate_in_list(&value, &list, *negated)?
             }
-            SqlExpression::Between { value, low, high, negated } => {
-                let value = self.value(value, scope)?;
-                let above = compare(&value, &self.value(low, scope)?)?.map(Ordering::is_ge);
-                let below = compare(&value, &self.value(high, scope)?)?.map(Ordering::is_le);
-                bit(and(above, below).map(|truth| truth != *negated))
-            }
             SqlExpression::Like { value, pattern, escape, negated } => {
                 match (self.value(value, scope)?, self.value(pattern, scope)?) {
                     (SqlValue::Null, _) | (_, SqlValue::Null) => SqlValue::Null,
@@ -171,14 +164,11 @@ impl SqlQueryContext<'_> {
                     None => SqlValue::Null,
                 }
             }
-            SqlExpression::Cast { value, kind, try_only, style } => {
+            SqlExpression::Cast { value, kind, style } => {
                 let value = self.value(value, scope)?;
                 let style =
                     style.as_ref().map(|style| self.value(style, scope)).transpose()?.and_then(|item| integer(&item));
-                match function::convert(&value, *kind, style) {
-                    Err(_) if *try_only => SqlValue::Null,
-                    converted => converted?,
-                }
+                function::convert(&value, *kind, style)?
             }
             SqlExpression::CountAll => match scope.group {
                 Some(rows) => SqlValue::Int(i32::try_from(rows.len()).unwrap_or(i32::MAX)),
@@ -277,32 +267,10 @@ impl SqlQueryContext<'_> {
             values.sort_by(value::order);
             values.dedup_by(|item, other| value::order(item, other) == Ordering::Equal);
         }
-        let kind = self.infer_type(argument, scope)?;
         Ok(match name {
             "count" => SqlValue::Int(i32::try_from(values.len()).unwrap_or(i32::MAX)),
-            "count_big" => SqlValue::BigInt(i64::try_from(values.len()).unwrap_or(i64::MAX)),
             "max" => values.into_iter().max_by(value::order).unwrap_or(SqlValue::Null),
-            "min" => values.into_iter().min_by(value::order).unwrap_or(SqlValue::Null),
-            "string_agg" => {
-                let Some(separator) = arguments.get(1) else { return Err(SqlError::new(174, &[name, "2"])) };
-                let separator = format_value(&self.value(separator, scope)?);
-                if values.is_empty() {
-                    return Ok(SqlValue::Null);
-                }
-                SqlValue::Text(values.iter().map(format_value).collect::<Vec<_>>().join(&separator))
-            }
-            _ if values.is_empty() => SqlValue::Null,
-            _ if kind == SqlType::Float => {
-                let sum: f64 = values.iter().map(value::number).sum::<Result<f64, _>>()?;
-                SqlValue::Float(if name == "avg" { sum / values.len() as f64 } else { sum })
-            }
-            _ => {
-                let numbers =
-                    values.iter().map(|item| integer(item).ok_or_else(|| SqlError::unsupported("a sum of this type")));
-                let sum: i128 = numbers.sum::<Result<i128, _>>()?;
-                let result = if name == "avg" { sum / values.len() as i128 } else { sum };
-                cast(&SqlValue::Numeric(result), wider(kind, SqlType::Int))?
-            }
+            _ => values.into_iter().min_by(value::order).unwrap_or(SqlValue::Null),
         })
     }
 
@@ -318,7 +286,6 @@ impl SqlQueryContext<'_> {
             | SqlExpression::IsNull { .. }
             | SqlExpression::In { .. }
             | SqlExpression::InQuery { .. }
-            | SqlExpression::Between { .. }
             | SqlExpression::Like { .. }
             | SqlExpression::Exists(_) => SqlType::Bit,
             SqlExpression::Binary { operator, left, right } => match operator {
@@ -362,17 +329,10 @@ impl SqlQueryContext<'_> {
                 kind.unwrap_or(SqlType::Int)
             }
             SqlExpression::CountAll => SqlType::Int,
-            SqlExpression::Call { name, arguments, .. } if is_aggregate(name) => {
-                let argument =
-                    arguments.first().map(|item| self.infer_type(item, scope)).transpose()?.unwrap_or(SqlType::Int);
-                match name[0].to_lowercase().as_str() {
-                    "count" => SqlType::Int,
-                    "count_big" => SqlType::BigInt,
-                    "max" | "min" => argument,
-                    "string_agg" => value::nvarchar(4000),
-                    _ => wider(argument, SqlType::Int),
-                }
-            }
+            SqlExpression::Call { name, arguments, .. } if is_aggregate(name) => match arguments.first() {
+                Some(argument) if !name[0].eq_ignore_ascii_case("count") => self.infer_type(argument, scope)?,
+                _ => SqlType::Int,
+            },
             SqlExpression::Call { name, arguments, .. } => function::return_type(self, name, arguments, scope)?,
             SqlExpression::Scalar(query) => {
                 self.query(query, Some(scope))?.columns.first().map_or(SqlType::Int, |column| column.kind)

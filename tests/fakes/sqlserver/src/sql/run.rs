@@ -10,13 +10,13 @@ use super::batch::{
 };
 use super::evaluate::RowEvaluationScope;
 use super::procedure;
+use super::reader::SqlQueryContext;
 use super::syntax::{SelectListItem, SelectQuery, SelectQueryBody, SqlStatement, SqlStatementKind};
 use super::table;
-use super::value::format_value;
 use crate::interface::{SqlResponsePart, SqlServerMessage, SqlValue};
 use crate::world::SqlError;
 use crate::world::access::DatabaseAccessIntent;
-use crate::world::server::{ServerPermission, SqlLoginAccount};
+use crate::world::server::ServerPermission;
 
 pub use transaction::store;
 
@@ -71,46 +71,29 @@ pub fn run(
         SqlStatementKind::Empty => Vec::new(),
         SqlStatementKind::Select(query) => select(batch, context, query)?,
         SqlStatementKind::Insert(insert) => {
-            let reader = batch.reader(context);
-            let (database, name) = table::resolve_table_name(&reader, &insert.table)?;
-            reader.world.check_access(context.instance, &database, DatabaseAccessIntent::Write)?;
-            let changed = table::insert(&reader, &database, &name, insert)?;
-            return store(context, &database, changed);
+            return change_table(batch, context, &insert.table, |reader, database, name| {
+                table::insert(reader, database, name, insert)
+            });
         }
         SqlStatementKind::Update { table, assignments, filter } => {
-            let reader = batch.reader(context);
-            let (database, name) = table::resolve_table_name(&reader, table)?;
-            reader.world.check_access(context.instance, &database, DatabaseAccessIntent::Write)?;
-            let changed = table::update(&reader, &database, &name, assignments, filter.as_ref())?;
-            return store(context, &database, changed);
+            return change_table(batch, context, table, |reader, database, name| {
+                table::update(reader, database, name, assignments, filter.as_ref())
+            });
         }
         SqlStatementKind::Delete { table, filter } => {
-            let reader = batch.reader(context);
-            let (database, name) = table::resolve_table_name(&reader, table)?;
-            reader.world.check_access(context.instance, &database, DatabaseAccessIntent::Write)?;
-            let changed = table::delete(&reader, &database, &name, filter.as_ref())?;
-            return store(context, &database, changed);
-        }
-        SqlStatementKind::TruncateTable { table } => {
-            let reader = batch.reader(context);
-            let (database, name) = table::resolve_table_name(&reader, table)?;
-            reader.world.check_access(context.instance, &database, DatabaseAccessIntent::Write)?;
-            let changed = table::delete(&reader, &database, &name, None)?;
-            return store(context, &database, changed);
+            return change_table(batch, context, table, |reader, database, name| {
+                table::delete(reader, database, name, filter.as_ref())
+            });
         }
         SqlStatementKind::CreateTable { table, columns } => {
-            let reader = batch.reader(context);
-            let (database, name) = table::resolve_table_name(&reader, table)?;
-            reader.world.check_access(context.instance, &database, DatabaseAccessIntent::Write)?;
-            let changed = table::create(&reader, &database, &name, columns)?;
-            return store(context, &database, changed);
+            return change_table(batch, context, table, |reader, database, name| {
+                table::create(reader, database, name, columns)
+            });
         }
         SqlStatementKind::DropTable { table, if_exists } => {
-            let reader = batch.reader(context);
-            let (database, name) = table::resolve_table_name(&reader, table)?;
-            reader.world.check_access(context.instance, &database, DatabaseAccessIntent::Write)?;
-            let changed = table::drop(&reader, &database, &name, *if_exists)?;
-            return store(context, &database, changed);
+            return change_table(batch, context, table, |reader, database, name| {
+                table::drop(reader, database, name, *if_exists)
+            });
         }
         SqlStatementKind::Use(database) => use_database(context, database)?,
         SqlStatementKind::SetOption { name, value } => set_option(context, name, value)?,
@@ -125,21 +108,6 @@ pub fn run(
             let value = batch.evaluate(context, value)?;
             batch.assign(variable, &value)?;
             Vec::new()
-        }
-        SqlStatementKind::Print(text) => {
-            let text = format_value(&batch.evaluate(context, text)?);
-            vec![SqlResponsePart::Message(info_message(0, text, statement.line)), done(None)]
-        }
-        SqlStatementKind::Raise { message, severity, state, values } => {
-            return raise(batch, context, statement.line, message, severity, state, values);
-        }
-        SqlStatementKind::Throw { number, message, state } => {
-            let number = super::value::integer(&batch.evaluate(context, number)?).unwrap_or(50000);
-            let text = format_value(&batch.evaluate(context, message)?);
-            let state = super::value::integer(&batch.evaluate(context, state)?).unwrap_or(1);
-            let number = i32::try_from(number).unwrap_or(50000);
-            let error = SqlError { number, class: 16, text, ..SqlError::new(50000, &[""]) };
-            return Err(error.with_state(u8::try_from(state).unwrap_or(1)));
         }
         SqlStatementKind::WaitFor { ms } => {
             return Ok(SqlStatementResult::Pending(PendingSqlOperation::Until {
@@ -156,14 +124,11 @@ pub fn run(
             });
         }
         SqlStatementKind::Block(statements) => return Ok(batch.enter_block(statements.clone())),
-        SqlStatementKind::Return => return Ok(batch.leave(context)),
         SqlStatementKind::BeginTransaction => transaction::begin(context),
         SqlStatementKind::Commit => return transaction::commit(context),
         SqlStatementKind::Rollback => transaction::rollback(context)?,
-        SqlStatementKind::SaveTransaction => return Err(SqlError::unsupported("savepoints")),
         SqlStatementKind::Kill { spid, status_only } => kill(batch, context, *spid, *status_only)?,
         SqlStatementKind::Execute(execute) => return procedure::execute(batch, context, execute),
-        SqlStatementKind::Checkpoint => vec![done(None)],
         SqlStatementKind::AlterGroup { group, action } => {
             admin::alter_group(batch, context, group, action, statement.line)?
         }
@@ -175,25 +140,24 @@ pub fn run(
         SqlStatementKind::CreateDatabase(name) => admin::create_database(batch, context, name)?,
         SqlStatementKind::DropDatabase { names, if_exists } => admin::drop_database(batch, context, names, *if_exists)?,
         SqlStatementKind::ChangeOwner { database, login } => admin::change_owner(batch, context, database, login)?,
-        SqlStatementKind::AlterEndpoint { .. } => return Err(SqlError::unsupported("ALTER ENDPOINT")),
         SqlStatementKind::Backup(backup) => return backup::begin_backup(batch, context, backup),
         SqlStatementKind::Restore(restore) => return backup::begin_restore(batch, context, restore),
-        SqlStatementKind::CreateLogin { name, password } => {
-            require_permission(batch, context, ServerPermission::Sysadmin)?;
-            let server = context.world.servers.get_mut(context.instance).expect("the current instance exists");
-            server.logins.insert(name.to_lowercase(), SqlLoginAccount::with_permissions(name, password, &[]));
-            vec![done(None)]
-        }
-        SqlStatementKind::DropLogin(name) => {
-            require_permission(batch, context, ServerPermission::Sysadmin)?;
-            let server = context.world.servers.get_mut(context.instance).expect("the current instance exists");
-            if server.logins.remove(&name.to_lowercase()).is_none() {
-                return Err(SqlError::new(15151, &["drop", "login", name]));
-            }
-            vec![done(None)]
-        }
     };
     Ok(SqlStatementResult::Answers(answers))
+}
+
+/// Checks that the table's database is writable, and stores the changes that `change` computes for the table.
+fn change_table(
+    batch: &SqlBatchExecutor,
+    context: &mut SqlExecutionContext<'_>,
+    table: &[String],
+    change: impl FnOnce(&SqlQueryContext<'_>, &str, &str) -> Result<table::RowChangesOfStatement, SqlError>,
+) -> Result<SqlStatementResult, SqlError> {
+    let reader = batch.reader(context);
+    let (database, name) = table::resolve_table_name(&reader, table)?;
+    reader.world.check_access(context.instance, &database, DatabaseAccessIntent::Write)?;
+    let changed = change(&reader, &database, &name)?;
+    store(context, &database, changed)
 }
 
 pub fn require_permission(
@@ -298,33 +262,6 @@ fn set_option(
         }
     }
     Ok(vec![done(None)])
-}
-
-fn raise(
-    batch: &mut SqlBatchExecutor,
-    context: &mut SqlExecutionContext<'_>,
-    line: i32,
-    message: &super::syntax::SqlExpression,
-    severity: &super::syntax::SqlExpression,
-    state: &super::syntax::SqlExpression,
-    values: &[super::syntax::SqlExpression],
-) -> Result<SqlStatementResult, SqlError> {
-    let mut text = format_value(&batch.evaluate(context, message)?);
-    for value in values {
-        let value = format_value(&batch.evaluate(context, value)?);
-        let position = ["%s", "%d", "%i"].iter().filter_map(|mark| text.find(mark)).min();
-        if let Some(at) = position {
-            text.replace_range(at..at + 2, &value);
-        }
-    }
-    let number = |value: SqlValue| super::value::integer(&value).and_then(|item| u8::try_from(item).ok());
-    let class = number(batch.evaluate(context, severity)?).unwrap_or(16);
-    let state = number(batch.evaluate(context, state)?).unwrap_or(1);
-    if class <= 10 {
-        let message = SqlServerMessage { state, ..info_message(50000, text, line) };
-        return Ok(SqlStatementResult::Answers(vec![SqlResponsePart::Message(message), done(None)]));
-    }
-    Err(SqlError { class, state, ..SqlError::new(50000, &[&text]) })
 }
 
 fn kill(

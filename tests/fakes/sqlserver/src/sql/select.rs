@@ -15,21 +15,11 @@ use source::FromClauseRows;
 
 impl SqlQueryContext<'_> {
     pub fn query(&self, query: &SelectQuery, outer: Option<&RowEvaluationScope<'_>>) -> Result<SqlResultSet, SqlError> {
-        let mut rows = match &query.body {
-            SelectQueryBody::Select(select) => self.select(select, &query.order, outer)?,
-            body => {
-                let mut rows = self.body(body, outer)?;
-                self.order_output(&mut rows, &query.order)?;
-                rows
-            }
-        };
-        if let Some(offset) = &query.offset {
-            let skipped = self.count(offset)?;
-            rows.rows.drain(..skipped.min(rows.rows.len()));
+        if let SelectQueryBody::Select(select) = &query.body {
+            return self.select(select, &query.order, outer);
         }
-        if let Some(fetch) = &query.fetch {
-            rows.rows.truncate(self.count(fetch)?);
-        }
+        let mut rows = self.body(&query.body, outer)?;
+        self.order_output(&mut rows, &query.order)?;
         Ok(rows)
     }
 

@@ -37,8 +37,6 @@ pub struct SqlClientSession {
     /// Values set with `sp_set_session_context`.
     pub context: BTreeMap<String, SqlValue>,
     pub row_count: i64,
-    pub last_error: i32,
-    pub last_identity: Option<i64>,
 }
 
 #[derive(Debug, Clone)]
@@ -82,8 +80,6 @@ impl SqlSessionRegistry {
             no_count: false,
             context: BTreeMap::new(),
             row_count: 0,
-            last_error: 0,
-            last_identity: None,
         };
         self.all.insert(spid, session);
         spid

@@ -38,9 +38,6 @@ pub enum SqlStatementKind {
         table: Vec<String>,
         if_exists: bool,
     },
-    TruncateTable {
-        table: Vec<String>,
-    },
     CreateDatabase(String),
     DropDatabase {
         names: Vec<String>,
@@ -57,18 +54,6 @@ pub enum SqlStatementKind {
         variable: String,
         value: SqlExpression,
     },
-    Print(SqlExpression),
-    Raise {
-        message: SqlExpression,
-        severity: SqlExpression,
-        state: SqlExpression,
-        values: Vec<SqlExpression>,
-    },
-    Throw {
-        number: SqlExpression,
-        message: SqlExpression,
-        state: SqlExpression,
-    },
     WaitFor {
         ms: i64,
     },
@@ -81,14 +66,11 @@ pub enum SqlStatementKind {
     BeginTransaction,
     Commit,
     Rollback,
-    SaveTransaction,
     Kill {
         spid: i64,
         status_only: bool,
     },
     Execute(SqlExecuteStatement),
-    Checkpoint,
-    Return,
     AlterGroup {
         group: String,
         action: AlterAvailabilityGroupAction,
@@ -101,18 +83,9 @@ pub enum SqlStatementKind {
     },
     Backup(BackupStatement),
     Restore(RestoreStatement),
-    CreateLogin {
-        name: String,
-        password: String,
-    },
-    DropLogin(String),
-    /// An `ALTER ENDPOINT` statement. The simulator parses it, but rejects it as unsupported when it is executed.
     ChangeOwner {
         database: String,
         login: String,
-    },
-    AlterEndpoint {
-        started: bool,
     },
     Empty,
 }
@@ -128,7 +101,6 @@ pub struct InsertStatement {
 pub enum SqlInsertSource {
     Rows(Vec<Vec<SqlExpression>>),
     Query(Box<SelectQuery>),
-    Defaults,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -152,17 +124,10 @@ pub enum AlterAvailabilityGroupAction {
     Force,
     RoleSecondary,
     Offline,
-    Modify {
-        replica: String,
-        options: Vec<AvailabilityReplicaOption>,
-    },
+    Modify { replica: String, options: Vec<AvailabilityReplicaOption> },
     Set(Vec<AvailabilityGroupOption>),
-    /// The clause `SET (WRITE_LEASE_VALIDITY = n)`. An external cluster manager uses it to renew the primary's write
-    /// lease. The simulator accepts and ignores it.
-    WriteLease,
     AddDatabases(Vec<String>),
     RemoveDatabases(Vec<String>),
-    RemoveReplica(String),
     Join(AvailabilityGroupClusterType),
 }
 
@@ -172,16 +137,10 @@ pub enum AlterDatabaseAction {
     Resume,
     Join(String),
     Leave,
-    Access {
-        access: crate::world::database::DatabaseUserAccessMode,
-        rollback: bool,
-    },
+    Access { access: crate::world::database::DatabaseUserAccessMode, rollback: bool },
     Recovery(DatabaseRecoveryModel),
     ReadOnly(bool),
     Online(bool),
-    /// Options that have no effect in the simulator, such as PAGE_VERIFY.
-    IgnoredOption,
-    Rename(String),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -190,12 +149,9 @@ pub struct BackupStatement {
     pub log: bool,
     pub device: SqlExpression,
     pub copy_only: bool,
-    pub differential: bool,
     pub no_recovery: bool,
     pub standby: Option<String>,
-    pub no_truncate: bool,
     pub init: bool,
-    pub stats: bool,
     pub name: Option<String>,
 }
 
@@ -214,7 +170,6 @@ pub struct RestoreStatement {
     pub file: Option<i64>,
     pub recovery: RestoreRecoveryOption,
     pub replace: bool,
-    pub stats: bool,
     /// The MOVE clauses: logical file name and target path.
     pub moves: Vec<(String, SqlExpression)>,
 }
@@ -226,7 +181,6 @@ pub enum RestoreStatementKind {
     HeaderOnly,
     FileListOnly,
     VerifyOnly,
-    LabelOnly,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -240,8 +194,6 @@ pub enum RestoreRecoveryOption {
 pub struct SelectQuery {
     pub body: SelectQueryBody,
     pub order: Vec<(SqlExpression, bool)>,
-    pub offset: Option<SqlExpression>,
-    pub fetch: Option<SqlExpression>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -273,7 +225,6 @@ pub enum SelectListItem {
 pub enum FromClauseSource {
     Object { name: Vec<String>, alias: Option<String> },
     Derived { query: Box<SelectQuery>, alias: String, columns: Vec<String> },
-    Values { rows: Vec<Vec<SqlExpression>>, alias: String, columns: Vec<String> },
     Join { kind: SqlJoinKind, left: Box<FromClauseSource>, right: Box<FromClauseSource>, on: Option<SqlExpression> },
 }
 
@@ -281,8 +232,6 @@ pub enum FromClauseSource {
 pub enum SqlJoinKind {
     Inner,
     Left,
-    Right,
-    Full,
     Cross,
 }
 
@@ -316,12 +265,6 @@ pub enum SqlExpression {
         query: Box<SelectQuery>,
         negated: bool,
     },
-    Between {
-        value: Box<SqlExpression>,
-        low: Box<SqlExpression>,
-        high: Box<SqlExpression>,
-        negated: bool,
-    },
     Like {
         value: Box<SqlExpression>,
         pattern: Box<SqlExpression>,
@@ -336,7 +279,6 @@ pub enum SqlExpression {
     Cast {
         value: Box<SqlExpression>,
         kind: SqlType,
-        try_only: bool,
         style: Option<Box<SqlExpression>>,
     },
     Call {

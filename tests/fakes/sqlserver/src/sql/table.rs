@@ -16,7 +16,6 @@ const NOW: SqlValue = SqlValue::DateTime(i64::MIN);
 pub struct RowChangesOfStatement {
     pub changes: Vec<TableChange>,
     pub rows: u64,
-    pub identity: Option<i64>,
 }
 
 /// Resolves a multi-part name to its database and table.
@@ -58,7 +57,6 @@ pub fn insert(
         named.collect::<Result<_, _>>()?
     };
     let rows = match &insert.source {
-        SqlInsertSource::Defaults => vec![Vec::new()],
         SqlInsertSource::Rows(rows) => rows
             .iter()
             .map(|row| row.iter().map(|value| reader.value(value, &RowEvaluationScope::EMPTY)).collect())
@@ -71,9 +69,9 @@ pub fn insert(
         .position(|column| column.identity)
         .map(|at| table.rows.values().filter_map(|row| integer(&row[at])).max().unwrap_or(0) + 1);
     let mut updated = table.clone();
-    let mut changed = RowChangesOfStatement { changes: Vec::new(), rows: 0, identity: None };
+    let mut changed = RowChangesOfStatement { changes: Vec::new(), rows: 0 };
     for given in rows {
-        if !matches!(insert.source, SqlInsertSource::Defaults) && given.len() != targets.len() {
+        if given.len() != targets.len() {
             let number = match (insert.columns.is_empty(), given.len() < targets.len()) {
                 (true, _) => 213,
                 (false, true) => 120,
@@ -83,13 +81,12 @@ pub fn insert(
         }
         let mut values = Vec::with_capacity(table.columns.len());
         for column in &table.columns {
-            let at = targets.iter().position(|target| target.name == column.name).filter(|_| !given.is_empty());
+            let at = targets.iter().position(|target| target.name == column.name);
             let value = match (at, &column.default) {
                 (Some(at), _) => given[at].clone(),
                 (None, _) if column.identity => {
                     let number = next_identity.unwrap_or(1);
                     next_identity = Some(number + 1);
-                    changed.identity = i64::try_from(number).ok();
                     cast(&SqlValue::Numeric(number), column.kind)?
                 }
                 (None, Some(default)) if *default == NOW => SqlValue::DateTime(reader.world.clock),
@@ -205,7 +202,7 @@ pub fn update(
         updated.rows.insert(id, values.clone());
         changes.push(TableChange::Update { table: table.name.clone(), row: id, values });
     }
-    Ok(RowChangesOfStatement { rows: changes.len() as u64, changes, identity: None })
+    Ok(RowChangesOfStatement { rows: changes.len() as u64, changes })
 }
 
 pub fn delete(
@@ -220,7 +217,7 @@ pub fn delete(
         .into_iter()
         .map(|row| TableChange::Delete { table: table.name.clone(), row })
         .collect();
-    Ok(RowChangesOfStatement { rows: changes.len() as u64, changes, identity: None })
+    Ok(RowChangesOfStatement { rows: changes.len() as u64, changes })
 }
 
 pub fn create(
@@ -236,7 +233,7 @@ pub fn create(
         return Err(SqlError::new(2714, &[table]));
     }
     let changes = vec![TableChange::Create { table: table.to_owned(), columns: columns.to_vec() }];
-    Ok(RowChangesOfStatement { changes, rows: 0, identity: None })
+    Ok(RowChangesOfStatement { changes, rows: 0 })
 }
 
 pub fn drop(
@@ -249,9 +246,9 @@ pub fn drop(
     match (exists, if_exists) {
         (true, _) => {
             let changes = vec![TableChange::Drop { table: table.to_owned() }];
-            Ok(RowChangesOfStatement { changes, rows: 0, identity: None })
+            Ok(RowChangesOfStatement { changes, rows: 0 })
         }
-        (false, true) => Ok(RowChangesOfStatement { changes: Vec::new(), rows: 0, identity: None }),
+        (false, true) => Ok(RowChangesOfStatement { changes: Vec::new(), rows: 0 }),
         (false, false) => Err(SqlError::new(3701, &["drop", "table", table])),
     }
 }

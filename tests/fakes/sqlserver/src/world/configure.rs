@@ -126,38 +126,6 @@ impl SimulationState {
         });
         Ok(())
     }
-
-    /// Executes the T-SQL clause `REMOVE REPLICA ON`. The databases of the removed replica are left in the RESTORING
-    /// state.
-    pub fn remove_replica(&mut self, instance: &str, group: &str, replica: &str) -> Result<(), SqlError> {
-        let group = self.require_primary(instance, group)?;
-        let config = &self.groups[&group].replicas[instance].known;
-        let Some(name) = config.members.keys().find(|name| name.eq_ignore_ascii_case(replica)).cloned() else {
-            return Err(SqlError::new(41167, &[replica, &group]));
-        };
-        let databases: Vec<String> = config.databases.keys().cloned().collect();
-        for database in &databases {
-            if let Some(copy) = self.copy_mut(&name, &group, database) {
-                copy.hadr = None;
-                copy.state = super::database::DatabaseState::Restoring;
-                copy.ready_to_roll_forward = true;
-                copy.epoch += 1;
-            }
-        }
-        if let Some(found) = self.groups.get_mut(&group) {
-            found.replicas.remove(&name);
-        }
-        if let Some(primary_replica) = self.replica_mut(instance, &group) {
-            primary_replica.reports.retain(|(member, _), _| *member != name);
-            primary_replica.sessions.remove(&name);
-        }
-        self.reconfigure(instance, &group, |config| {
-            config.members.remove(&name);
-            config.ready.retain(|(member, _)| *member != name);
-            config.joined.retain(|(member, _)| *member != name);
-        });
-        Ok(())
-    }
 }
 
 /// Checks that a replica's failover mode fits the cluster type and the replica's availability mode.

@@ -65,12 +65,6 @@ impl SqlError {
     }
 
     #[must_use]
-    pub fn with_state(mut self, state: u8) -> SqlError {
-        self.state = state;
-        self
-    }
-
-    #[must_use]
     pub fn in_procedure(mut self, procedure: &str) -> SqlError {
         self.procedure = procedure.to_owned();
         self

@@ -143,16 +143,6 @@ impl SqlServerInstance {
         }
     }
 
-    pub fn year(&self) -> &'static str {
-        match self.version {
-            13 => "2016",
-            14 => "2017",
-            15 => "2019",
-            17 => "2025",
-            _ => "2022",
-        }
-    }
-
     pub fn next_database_id(&self) -> i32 {
         (5..).find(|id| self.databases.values().all(|one| one.id != *id)).expect("a free database id exists")
     }

@@ -1,4 +1,4 @@
-//! Result sets of RESTORE HEADERONLY, FILELISTONLY and LABELONLY, which show a backup file's metadata.
+//! Result sets of RESTORE HEADERONLY and FILELISTONLY, which show a backup file's metadata.
 
 use super::media::{SqlBackupFile, StoredBackupSet};
 use crate::interface::{SqlType, SqlValue};
@@ -175,25 +175,5 @@ pub fn file_rows(set: &StoredBackupSet) -> SqlResultSet {
             SqlValue::BigInt(i64::try_from(at).unwrap_or(0) + 1),
         ]);
     }
-    rows
-}
-
-pub fn label_rows(set: &StoredBackupSet) -> SqlResultSet {
-    let mut rows = SqlResultSet::of(&[
-        ("MediaName", nvarchar(128)),
-        ("MediaSetId", GUID),
-        ("FamilyCount", SqlType::Int),
-        ("FamilySequenceNumber", SqlType::Int),
-        ("SoftwareName", nvarchar(128)),
-        ("MediaDate", SqlType::DateTime),
-    ]);
-    rows.push(vec![
-        SqlValue::Null,
-        SqlValue::Guid(set.header.set),
-        SqlValue::Int(1),
-        SqlValue::Int(1),
-        text("Microsoft SQL Server"),
-        SqlValue::DateTime(set.header.finished),
-    ]);
     rows
 }

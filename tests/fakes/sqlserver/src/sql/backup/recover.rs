@@ -1,6 +1,6 @@
 //! RESTORE: checks that a backup set applies to a database, and applies it.
 
-use super::headers::{file_rows, header_rows, incomplete_header_rows, label_rows};
+use super::headers::{file_rows, header_rows, incomplete_header_rows};
 use super::media::{SqlBackupFile, StoredBackupSet};
 use super::{
     RECORDS_PER_MS, check_not_in_transaction, resolve_device, resolve_name, restore_command_name, standby_file,
@@ -25,7 +25,6 @@ pub struct RunningSqlRestore {
     what: RestoreStatementKind,
     end: DatabaseStateAfterRestore,
     replace: bool,
-    stats: bool,
     file: Option<i64>,
     started: i64,
 }
@@ -85,7 +84,6 @@ pub fn begin_restore(
         what: restore.kind,
         end,
         replace: restore.replace,
-        stats: restore.stats,
         file: restore.file,
         started,
     }))))
@@ -128,7 +126,6 @@ fn describe_backup_file(restore: &RestoreStatement, device: &str) -> Result<Vec<
     Ok(match restore.kind {
         RestoreStatementKind::HeaderOnly => result_set(header_rows(&media)),
         RestoreStatementKind::FileListOnly => result_set(file_rows(set)),
-        RestoreStatementKind::LabelOnly => result_set(label_rows(set)),
         _ => {
             vec![
                 SqlResponsePart::Message(info_message(3262, "The backup set on file 1 is valid.".into(), 1)),
@@ -400,17 +397,11 @@ impl RunningSqlRestore {
             set,
         };
         apply(host.world, host.instance, &request).map_err(fail)?;
-        let mut answers = Vec::new();
-        if self.stats {
-            answers.push(SqlResponsePart::Message(info_message(3211, "100 percent processed.".into(), 1)));
-        }
         let elapsed = host.world.clock - self.started;
         let seconds = format!("{}.{:03}", elapsed / 1000, elapsed % 1000);
         let pages = (set.header.size / 8192).max(1).to_string();
         let message = SqlError::new(3014, &[command, &pages, &seconds, "1.000"]);
-        answers.extend(message.messages(1).into_iter().map(SqlResponsePart::Message));
-        answers.push(done(None));
-        Ok(answers)
+        Ok(message.messages(1).into_iter().map(SqlResponsePart::Message).chain([done(None)]).collect())
     }
 
     /// Cancels a running restore. A full restore leaves the database unusable; a log restore leaves it unchanged.

@@ -58,7 +58,6 @@ impl SqlBatchExecutor {
     ) -> SqlBatchProgress {
         if let Some(session) = context.sessions.all.get_mut(&context.spid) {
             session.running = None;
-            session.last_error = 0;
             let counted = answers.iter().rev().find_map(|answer| match answer {
                 SqlResponsePart::Done { rows, .. } => Some(*rows),
                 _ => None,
@@ -121,7 +120,6 @@ impl SqlBatchExecutor {
         self.deferred_faults.clear();
         let abort = context.sessions.all.get_mut(&context.spid).is_some_and(|session| {
             session.running = None;
-            session.last_error = error.number;
             session.row_count = 0;
             session.abort_on_error
         });

@@ -1,4 +1,4 @@
-//! Parses CREATE and ALTER AVAILABILITY GROUP, ALTER DATABASE and ALTER ENDPOINT.
+//! Parses CREATE and ALTER AVAILABILITY GROUP, ALTER DATABASE and ALTER AUTHORIZATION.
 
 use super::SqlParser;
 use crate::sql::syntax::{AlterAvailabilityGroupAction, AlterDatabaseAction, SqlStatementKind};
@@ -25,16 +25,6 @@ impl SqlParser<'_> {
             let database = self.name()?;
             self.expect("TO")?;
             return Ok(SqlStatementKind::ChangeOwner { database, login: self.name()? });
-        }
-        if self.eat_keyword("ENDPOINT") {
-            self.name()?;
-            self.expect("STATE")?;
-            self.expect_symbol("=")?;
-            let started = self.eat_keyword("STARTED");
-            if !started {
-                self.expect("STOPPED")?;
-            }
-            return Ok(SqlStatementKind::AlterEndpoint { started });
         }
         Err(self.unexpected())
     }
@@ -99,9 +89,6 @@ impl SqlParser<'_> {
         if self.eat_keywords(&["REMOVE", "DATABASE"]) {
             return Ok(AlterAvailabilityGroupAction::RemoveDatabases(self.list(SqlParser::name)?));
         }
-        if self.eat_keywords(&["REMOVE", "REPLICA", "ON"]) {
-            return Ok(AlterAvailabilityGroupAction::RemoveReplica(self.text()?));
-        }
         if self.eat_keywords(&["MODIFY", "REPLICA", "ON"]) {
             let (replica, options) = self.replica_with_options()?;
             return Ok(AlterAvailabilityGroupAction::Modify { replica, options });
@@ -112,10 +99,6 @@ impl SqlParser<'_> {
                 self.expect_symbol("=")?;
                 self.expect("SECONDARY")?;
                 AlterAvailabilityGroupAction::RoleSecondary
-            } else if self.eat_keyword("WRITE_LEASE_VALIDITY") {
-                self.expect_symbol("=")?;
-                self.integer()?;
-                AlterAvailabilityGroupAction::WriteLease
             } else {
                 AlterAvailabilityGroupAction::Set(self.list(SqlParser::group_option)?)
             };
@@ -214,10 +197,6 @@ impl SqlParser<'_> {
     }
 
     fn database_action(&mut self) -> Result<AlterDatabaseAction, SqlError> {
-        if self.eat_keywords(&["MODIFY", "NAME"]) {
-            self.expect_symbol("=")?;
-            return Ok(AlterDatabaseAction::Rename(self.name()?));
-        }
         self.expect("SET")?;
         if self.eat_keyword("HADR") {
             if self.eat_keyword("SUSPEND") {
@@ -261,20 +240,6 @@ impl SqlParser<'_> {
             if self.eat_keyword(word) {
                 self.rollback_after()?;
                 return Ok(action);
-            }
-        }
-        for word in [
-            "PAGE_VERIFY",
-            "ALLOW_SNAPSHOT_ISOLATION",
-            "READ_COMMITTED_SNAPSHOT",
-            "AUTO_CLOSE",
-            "AUTO_SHRINK",
-            "TRUSTWORTHY",
-        ] {
-            if self.eat_keyword(word) {
-                self.name()?;
-                self.rollback_after()?;
-                return Ok(AlterDatabaseAction::IgnoredOption);
             }
         }
         Err(self.unexpected())

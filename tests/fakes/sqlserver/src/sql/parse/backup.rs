@@ -48,12 +48,9 @@ impl SqlParser<'_> {
             log,
             device,
             copy_only: false,
-            differential: false,
             no_recovery: false,
             standby: None,
-            no_truncate: false,
             init: false,
-            stats: false,
             name: None,
         };
         if self.eat_keyword("WITH") {
@@ -66,45 +63,16 @@ impl SqlParser<'_> {
         let option = self.name()?.to_uppercase();
         match option.as_str() {
             "COPY_ONLY" => backup.copy_only = true,
-            "DIFFERENTIAL" if !backup.log => backup.differential = true,
             "NORECOVERY" if backup.log => backup.no_recovery = true,
             "STANDBY" if backup.log => {
                 self.expect_symbol("=")?;
                 backup.standby = Some(self.text()?);
             }
-            "NO_TRUNCATE" if backup.log => backup.no_truncate = true,
             "INIT" | "FORMAT" => backup.init = true,
-            "NOINIT"
-            | "NOFORMAT"
-            | "CHECKSUM"
-            | "NO_CHECKSUM"
-            | "COMPRESSION"
-            | "NO_COMPRESSION"
-            | "SKIP"
-            | "NOSKIP"
-            | "NOREWIND"
-            | "REWIND"
-            | "NOUNLOAD"
-            | "UNLOAD"
-            | "CONTINUE_AFTER_ERROR"
-            | "STOP_ON_ERROR" => {}
-            "STATS" => {
-                backup.stats = true;
-                if self.eat_symbol("=") {
-                    self.integer()?;
-                }
-            }
+            "CHECKSUM" | "COMPRESSION" | "SKIP" | "NOSKIP" => {}
             "NAME" => {
                 self.expect_symbol("=")?;
                 backup.name = Some(self.text()?);
-            }
-            "DESCRIPTION" | "MEDIANAME" | "MEDIADESCRIPTION" => {
-                self.expect_symbol("=")?;
-                self.text()?;
-            }
-            "BUFFERCOUNT" | "MAXTRANSFERSIZE" | "BLOCKSIZE" | "RETAINDAYS" => {
-                self.expect_symbol("=")?;
-                self.integer()?;
             }
             _ => return Err(SqlError::syntax(&option)),
         }
@@ -119,7 +87,6 @@ impl SqlParser<'_> {
             ("HEADERONLY", RestoreStatementKind::HeaderOnly),
             ("FILELISTONLY", RestoreStatementKind::FileListOnly),
             ("VERIFYONLY", RestoreStatementKind::VerifyOnly),
-            ("LABELONLY", RestoreStatementKind::LabelOnly),
         ];
         let Some((_, what)) = kinds.iter().find(|(word, _)| self.is_word(word)) else {
             return Err(self.unexpected());
@@ -134,7 +101,6 @@ impl SqlParser<'_> {
             file: None,
             recovery: RestoreRecoveryOption::Recovery,
             replace: false,
-            stats: false,
             moves: Vec::new(),
         };
         if self.eat_keyword("FROM") {
@@ -162,29 +128,12 @@ impl SqlParser<'_> {
                 self.expect_symbol("=")?;
                 restore.file = Some(self.integer()?);
             }
-            "STATS" => {
-                restore.stats = true;
-                if self.eat_symbol("=") {
-                    self.integer()?;
-                }
-            }
             "MOVE" => {
                 let logical = self.text()?;
                 self.expect("TO")?;
                 restore.moves.push((logical, self.file_name()?));
             }
-            "CHECKSUM"
-            | "NO_CHECKSUM"
-            | "RESTART"
-            | "NOUNLOAD"
-            | "UNLOAD"
-            | "CONTINUE_AFTER_ERROR"
-            | "STOP_ON_ERROR"
-            | "KEEP_REPLICATION" => {}
-            "BUFFERCOUNT" | "MAXTRANSFERSIZE" | "BLOCKSIZE" => {
-                self.expect_symbol("=")?;
-                self.integer()?;
-            }
+            "CHECKSUM" | "RESTART" => {}
             _ => return Err(SqlError::syntax(&option)),
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Parses CREATE and DROP for tables, databases and logins.
+//! Parses CREATE and DROP for tables, databases and availability groups.
 
 use super::SqlParser;
 use crate::interface::SqlValue;
@@ -15,53 +15,15 @@ impl SqlParser<'_> {
         if self.eat_keyword("DATABASE") {
             return Ok(SqlStatementKind::CreateDatabase(self.name()?));
         }
-        if self.eat_keyword("LOGIN") {
-            let name = self.name()?;
-            self.expect("WITH")?;
-            self.expect("PASSWORD")?;
-            self.expect_symbol("=")?;
-            return Ok(SqlStatementKind::CreateLogin { name, password: self.text()? });
-        }
         self.expect("TABLE")?;
         let table = self.multipart_name()?;
         self.expect_symbol("(")?;
         let columns = self.list(SqlParser::column)?;
         self.expect_symbol(")")?;
-        let mut all: Vec<TableColumn> = Vec::new();
-        for column in columns {
-            match column {
-                CreateTableElement::Column(column) => all.push(column),
-                CreateTableElement::Key(names) => {
-                    // Only single-column keys are supported.
-                    if let [name] = names.as_slice()
-                        && let Some(column) = all.iter_mut().find(|column| column.name.eq_ignore_ascii_case(name))
-                    {
-                        column.unique = true;
-                        column.nullable = false;
-                    } else {
-                        return Err(SqlError::unsupported("a key over several columns"));
-                    }
-                }
-            }
-        }
-        Ok(SqlStatementKind::CreateTable { table, columns: all })
+        Ok(SqlStatementKind::CreateTable { table, columns })
     }
 
-    fn column(&mut self) -> Result<CreateTableElement, SqlError> {
-        if self.eat_keyword("CONSTRAINT") {
-            self.name()?;
-        }
-        if self.is_any(&["PRIMARY", "UNIQUE"]) {
-            self.skip_key_keywords();
-            self.expect_symbol("(")?;
-            let names = self.list(|parser| {
-                let name = parser.name()?;
-                let _ = parser.eat_keyword("ASC") || parser.eat_keyword("DESC");
-                Ok(name)
-            })?;
-            self.expect_symbol(")")?;
-            return Ok(CreateTableElement::Key(names));
-        }
+    fn column(&mut self) -> Result<TableColumn, SqlError> {
         let name = self.name()?;
         let kind = self.type_name()?;
         let mut column = TableColumn { name, kind, nullable: true, unique: false, identity: false, default: None };
@@ -88,10 +50,9 @@ impl SqlParser<'_> {
                 column.default = Some(match self.expression()? {
                     SqlExpression::Literal(value, _) => value,
                     SqlExpression::Call { name, .. }
-                        if name.last().is_some_and(|name| {
-                            ["getdate", "getutcdate", "sysutcdatetime", "sysdatetime"]
-                                .contains(&name.to_lowercase().as_str())
-                        }) =>
+                        if name
+                            .last()
+                            .is_some_and(|name| ["getdate", "getutcdate"].contains(&name.to_lowercase().as_str())) =>
                     {
                         // `i64::MIN` is a placeholder that is replaced with the current time when a row is inserted.
                         SqlValue::DateTime(i64::MIN)
@@ -99,7 +60,7 @@ impl SqlParser<'_> {
                     _ => return Err(SqlError::unsupported("this default")),
                 });
             } else {
-                return Ok(CreateTableElement::Column(column));
+                return Ok(column);
             }
         }
     }
@@ -115,9 +76,6 @@ impl SqlParser<'_> {
         if self.eat_keywords(&["AVAILABILITY", "GROUP"]) {
             return Ok(SqlStatementKind::DropGroup(self.name()?));
         }
-        if self.eat_keyword("LOGIN") {
-            return Ok(SqlStatementKind::DropLogin(self.name()?));
-        }
         if self.eat_keyword("DATABASE") {
             let if_exists = self.eat_keywords(&["IF", "EXISTS"]);
             return Ok(SqlStatementKind::DropDatabase { names: self.list(SqlParser::name)?, if_exists });
@@ -126,9 +84,4 @@ impl SqlParser<'_> {
         let if_exists = self.eat_keywords(&["IF", "EXISTS"]);
         Ok(SqlStatementKind::DropTable { table: self.multipart_name()?, if_exists })
     }
-}
-
-enum CreateTableElement {
-    Column(TableColumn),
-    Key(Vec<String>),
 }

@@ -133,8 +133,7 @@ impl SqlParser<'_> {
             self.expect("NULL")?;
             return Ok(SqlExpression::IsNull { value: Box::new(left), negated });
         }
-        let negated =
-            self.is_word("NOT") && (1..2).any(|at| ["IN", "LIKE", "BETWEEN"].iter().any(|word| self.word_at(at, word)));
+        let negated = self.is_word("NOT") && (1..2).any(|at| ["IN", "LIKE"].iter().any(|word| self.word_at(at, word)));
         if negated {
             self.at += 1;
         }
@@ -154,12 +153,6 @@ impl SqlParser<'_> {
             let pattern = Box::new(self.sum()?);
             let escape = if self.eat_keyword("ESCAPE") { self.text()?.chars().next() } else { None };
             return Ok(SqlExpression::Like { value, pattern, escape, negated });
-        }
-        if self.eat_keyword("BETWEEN") {
-            let low = Box::new(self.sum()?);
-            self.expect("AND")?;
-            let high = Box::new(self.sum()?);
-            return Ok(SqlExpression::Between { value, low, high, negated });
         }
         Ok(*value)
     }
@@ -202,19 +195,7 @@ impl SqlParser<'_> {
         if self.eat_symbol("+") {
             return self.nested(SqlParser::unary);
         }
-        let mut value = self.primary()?;
-        // COLLATE has no effect here: all string comparisons are case-insensitive.
-        while self.eat_keyword("COLLATE") {
-            self.count_operator()?;
-            self.name()?;
-            value = SqlExpression::Cast {
-                value: Box::new(value),
-                kind: SqlType::NVarChar { length: 4000 },
-                try_only: false,
-                style: None,
-            };
-        }
-        Ok(value)
+        self.primary()
     }
 
     fn primary(&mut self) -> Result<SqlExpression, SqlError> {
@@ -273,38 +254,30 @@ impl SqlParser<'_> {
                 self.expect_symbol(")")?;
                 Ok(SqlExpression::Exists(Box::new(query)))
             }
-            "cast" | "try_cast" if called => {
+            "cast" if called => {
                 self.at += 2;
                 let value = Box::new(self.expression()?);
                 self.expect("AS")?;
                 let kind = self.type_name()?;
                 self.expect_symbol(")")?;
-                Ok(SqlExpression::Cast { value, kind, try_only: lower == "try_cast", style: None })
+                Ok(SqlExpression::Cast { value, kind, style: None })
             }
-            "convert" | "try_convert" if called => {
+            "convert" if called => {
                 self.at += 2;
                 let kind = self.type_name()?;
                 self.expect_symbol(",")?;
                 let value = Box::new(self.expression()?);
                 let style = if self.eat_symbol(",") { Some(Box::new(self.expression()?)) } else { None };
                 self.expect_symbol(")")?;
-                Ok(SqlExpression::Cast { value, kind, try_only: lower == "try_convert", style })
+                Ok(SqlExpression::Cast { value, kind, style })
             }
             "count" if called && matches!(self.peek_at(2), SqlTokenKind::Symbol("*")) => {
                 self.at += 3;
                 self.expect_symbol(")")?;
                 Ok(SqlExpression::CountAll)
             }
-            // LEFT and RIGHT are functions as well as join keywords.
-            "left" | "right" if called => self.column_or_call(),
-            "current_timestamp" => {
-                self.at += 1;
-                Ok(SqlExpression::Call { name: vec!["getdate".into()], arguments: Vec::new(), distinct: false })
-            }
-            "system_user" | "suser_name" | "user" if !called => {
-                self.at += 1;
-                Ok(SqlExpression::Call { name: vec!["suser_sname".into()], arguments: Vec::new(), distinct: false })
-            }
+            // LEFT is a function as well as a join keyword.
+            "left" if called => self.column_or_call(),
             _ if is_reserved(&lower) => Err(self.unexpected()),
             _ => self.column_or_call(),
         }

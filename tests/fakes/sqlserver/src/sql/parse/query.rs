@@ -18,39 +18,8 @@ impl SqlParser<'_> {
                 body = SelectQueryBody::Union { left: Box::new(body), right: Box::new(parser.body()?), all };
             }
             let order = if parser.eat_keywords(&["ORDER", "BY"]) { parser.order_list()? } else { Vec::new() };
-            let (mut offset, mut fetch) = (None, None);
-            if !order.is_empty() && parser.eat_keyword("OFFSET") {
-                offset = Some(parser.expression()?);
-                if !parser.eat_keyword("ROWS") {
-                    parser.expect("ROW")?;
-                }
-                if parser.eat_keyword("FETCH") {
-                    if !parser.eat_keyword("NEXT") {
-                        parser.expect("FIRST")?;
-                    }
-                    fetch = Some(parser.expression()?);
-                    if !parser.eat_keyword("ROWS") {
-                        parser.expect("ROW")?;
-                    }
-                    parser.expect("ONLY")?;
-                }
-            }
-            parser.query_hints()?;
-            Ok(SelectQuery { body, order, offset, fetch })
+            Ok(SelectQuery { body, order })
         })
-    }
-
-    /// Skips `OPTION (RECOMPILE)` and the like, which change how a query runs and not its result.
-    fn query_hints(&mut self) -> Result<(), SqlError> {
-        if self.eat_keyword("OPTION") {
-            self.expect_symbol("(")?;
-            if !self.eat_keyword("RECOMPILE") {
-                self.expect("MAXDOP")?;
-                self.integer()?;
-            }
-            self.expect_symbol(")")?;
-        }
-        Ok(())
     }
 
     fn column_names(&mut self) -> Result<Vec<String>, SqlError> {
@@ -188,10 +157,6 @@ impl SqlParser<'_> {
                 SqlJoinKind::Inner
             } else if self.eat_keywords(&["LEFT", "OUTER", "JOIN"]) || self.eat_keywords(&["LEFT", "JOIN"]) {
                 SqlJoinKind::Left
-            } else if self.eat_keywords(&["RIGHT", "OUTER", "JOIN"]) || self.eat_keywords(&["RIGHT", "JOIN"]) {
-                SqlJoinKind::Right
-            } else if self.eat_keywords(&["FULL", "OUTER", "JOIN"]) || self.eat_keywords(&["FULL", "JOIN"]) {
-                SqlJoinKind::Full
             } else if self.eat_keywords(&["CROSS", "JOIN"]) {
                 SqlJoinKind::Cross
             } else {
@@ -199,8 +164,7 @@ impl SqlParser<'_> {
             };
             self.count_operator()?;
             let right = Box::new(self.source()?);
-            let on = if matches!(kind, SqlJoinKind::Inner | SqlJoinKind::Left | SqlJoinKind::Right | SqlJoinKind::Full)
-            {
+            let on = if matches!(kind, SqlJoinKind::Inner | SqlJoinKind::Left) {
                 self.expect("ON")?;
                 Some(self.expression()?)
             } else {
@@ -212,14 +176,6 @@ impl SqlParser<'_> {
 
     fn source(&mut self) -> Result<FromClauseSource, SqlError> {
         if self.eat_symbol("(") {
-            if self.eat_keyword("VALUES") {
-                let rows = self.list(SqlParser::value_row)?;
-                self.expect_symbol(")")?;
-                self.eat_keyword("AS");
-                let alias = self.name()?;
-                let columns = self.column_names()?;
-                return Ok(FromClauseSource::Values { rows, alias, columns });
-            }
             if !self.is_word("SELECT") && !self.is_symbol("(") {
                 let inner = self.nested(SqlParser::joined)?;
                 self.expect_symbol(")")?;
@@ -239,12 +195,6 @@ impl SqlParser<'_> {
         }
         let name = self.multipart_name()?;
         let alias = self.alias()?;
-        // Skip table hints such as `WITH (NOLOCK)`.
-        if self.is_word("WITH") && matches!(self.peek_at(1), SqlTokenKind::Symbol("(")) {
-            self.at += 2;
-            self.list(SqlParser::name)?;
-            self.expect_symbol(")")?;
-        }
         Ok(FromClauseSource::Object { name, alias })
     }
 

@@ -100,23 +100,12 @@ impl SqlParser<'_> {
             "delete" => self.delete(),
             "create" => self.create(),
             "drop" => self.drop(),
-            "truncate" => {
-                self.at += 1;
-                self.expect("TABLE")?;
-                Ok(SqlStatementKind::TruncateTable { table: self.multipart_name()? })
-            }
             "use" => {
                 self.at += 1;
                 Ok(SqlStatementKind::Use(self.name()?))
             }
             "set" => self.set(),
             "declare" => self.declare(),
-            "print" => {
-                self.at += 1;
-                Ok(SqlStatementKind::Print(self.expression()?))
-            }
-            "raiserror" => self.raise(),
-            "throw" => self.throw(),
             "waitfor" => self.wait(),
             "if" => {
                 self.at += 1;
@@ -136,11 +125,6 @@ impl SqlParser<'_> {
                 self.transaction_name();
                 Ok(SqlStatementKind::Rollback)
             }
-            "save" => {
-                self.at += 1;
-                self.transaction_name();
-                Ok(SqlStatementKind::SaveTransaction)
-            }
             "kill" => self.kill(),
             "exec" | "execute" => {
                 self.at += 1;
@@ -152,17 +136,6 @@ impl SqlParser<'_> {
                     _ => None,
                 };
                 self.call(into)
-            }
-            "checkpoint" => {
-                self.at += 1;
-                Ok(SqlStatementKind::Checkpoint)
-            }
-            "return" => {
-                self.at += 1;
-                if matches!(self.peek(), SqlTokenKind::Number(_)) {
-                    self.at += 1;
-                }
-                Ok(SqlStatementKind::Return)
             }
             "alter" => self.alter(),
             "backup" => self.backup(),
@@ -220,8 +193,6 @@ impl SqlParser<'_> {
         }
         let source = if self.eat_keyword("VALUES") {
             SqlInsertSource::Rows(self.list(SqlParser::value_row)?)
-        } else if self.eat_keywords(&["DEFAULT", "VALUES"]) {
-            SqlInsertSource::Defaults
         } else {
             SqlInsertSource::Query(Box::new(self.query()?))
         };
@@ -234,25 +205,8 @@ impl SqlParser<'_> {
         self.expect("SET")?;
         let assignments = self.list(|parser| {
             let column = parser.multipart_name()?.pop().unwrap_or_default();
-            let operation =
-                ["=", "+=", "-="].into_iter().find(|sign| parser.is_symbol(sign)).ok_or_else(|| parser.unexpected())?;
-            parser.at += 1;
-            let value = parser.expression()?;
-            let current_value = || Box::new(SqlExpression::Column { table: None, name: column.clone() });
-            let value = match operation {
-                "+=" => SqlExpression::Binary {
-                    operator: crate::sql::syntax::SqlBinaryOperator::Add,
-                    left: current_value(),
-                    right: Box::new(value),
-                },
-                "-=" => SqlExpression::Binary {
-                    operator: crate::sql::syntax::SqlBinaryOperator::Subtract,
-                    left: current_value(),
-                    right: Box::new(value),
-                },
-                _ => value,
-            };
-            Ok((column, value))
+            parser.expect_symbol("=")?;
+            Ok((column, parser.expression()?))
         })?;
         let filter = if self.eat_keyword("WHERE") { Some(self.expression()?) } else { None };
         Ok(SqlStatementKind::Update { table, assignments, filter })
@@ -288,9 +242,6 @@ impl SqlParser<'_> {
         while self.eat_symbol(",") {
             names.push(self.name()?.to_uppercase());
         }
-        if names[0] == "STATISTICS" || names[0] == "IDENTITY_INSERT" {
-            names.push(self.multipart_name()?.join("."));
-        }
         let value = match self.next() {
             SqlTokenKind::Word(word) | SqlTokenKind::Quoted(word) | SqlTokenKind::Number(word) => word,
             SqlTokenKind::Text { value, .. } => value,
@@ -316,31 +267,6 @@ impl SqlParser<'_> {
             Ok((name, kind, value))
         })?;
         Ok(SqlStatementKind::Declare(all))
-    }
-
-    fn raise(&mut self) -> Result<SqlStatementKind, SqlError> {
-        self.at += 1;
-        self.expect_symbol("(")?;
-        let mut values = self.list(SqlParser::expression)?.into_iter();
-        self.expect_symbol(")")?;
-        if self.eat_keyword("WITH") {
-            self.list(SqlParser::name)?;
-        }
-        match (values.next(), values.next(), values.next()) {
-            (Some(message), Some(severity), Some(state)) => {
-                Ok(SqlStatementKind::Raise { message, severity, state, values: values.collect() })
-            }
-            _ => Err(self.unexpected()),
-        }
-    }
-
-    fn throw(&mut self) -> Result<SqlStatementKind, SqlError> {
-        self.at += 1;
-        let number = self.expression()?;
-        self.expect_symbol(",")?;
-        let message = self.expression()?;
-        self.expect_symbol(",")?;
-        Ok(SqlStatementKind::Throw { number, message, state: self.expression()? })
     }
 
     fn wait(&mut self) -> Result<SqlStatementKind, SqlError> {

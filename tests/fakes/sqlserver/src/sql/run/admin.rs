@@ -74,9 +74,6 @@ pub fn alter_group(
                 host.world.set_group_option(instance, group, option)?;
             }
         }
-        AlterAvailabilityGroupAction::WriteLease => {
-            host.world.resolve_group_name(instance, group)?;
-        }
         AlterAvailabilityGroupAction::AddDatabases(names) => {
             for name in names {
                 host.world.add_database(instance, group, name)?;
@@ -87,7 +84,6 @@ pub fn alter_group(
                 host.world.remove_database(instance, group, name)?;
             }
         }
-        AlterAvailabilityGroupAction::RemoveReplica(replica) => host.world.remove_replica(instance, group, replica)?,
         AlterAvailabilityGroupAction::Join(cluster) => host.world.join_group(instance, group, *cluster, alive)?,
     }
     let messages = messages.iter().flat_map(|message| message.messages(line)).map(SqlResponsePart::Message);
@@ -173,7 +169,7 @@ fn set_options(host: &mut SqlExecutionContext<'_>, name: &str, action: &AlterDat
     if database.state == DatabaseState::Restoring {
         return Err(SqlError::new(5052, &["ALTER DATABASE", "Restoring"]));
     }
-    if database.hadr.is_some() && !matches!(action, AlterDatabaseAction::IgnoredOption) {
+    if database.hadr.is_some() {
         return Err(SqlError::new(1468, &[&own_name]));
     }
     if database.standby.is_some() {
@@ -218,16 +214,6 @@ fn set_options(host: &mut SqlExecutionContext<'_>, name: &str, action: &AlterDat
             database.state = if *online { DatabaseState::Online } else { DatabaseState::Offline };
             database.epoch += 1;
             host.to_disconnect.extend(others);
-        }
-        AlterDatabaseAction::Rename(to) => {
-            if host.world.database(host.instance, to).is_some() {
-                return Err(SqlError::new(1801, &[to]));
-            }
-            let server = host.world.servers.get_mut(host.instance).expect("the current instance exists");
-            if let Some(mut database) = server.databases.remove(&name.to_lowercase()) {
-                database.name.clone_from(to);
-                server.databases.insert(to.to_lowercase(), database);
-            }
         }
         _ => {}
     }

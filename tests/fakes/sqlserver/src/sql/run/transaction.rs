@@ -33,9 +33,6 @@ pub fn store(
     context.world.next_row += changed.rows;
     let epoch = context.world.database(context.instance, database).map_or(0, |item| item.epoch);
     let session = context.sessions.all.get_mut(&context.spid).expect("the executing session is open");
-    if changed.identity.is_some() {
-        session.last_identity = changed.identity;
-    }
     if session.implicit_transactions && session.transaction.is_none() {
         open(context).count = 1;
     }

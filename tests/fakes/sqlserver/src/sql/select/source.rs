@@ -2,12 +2,10 @@
 
 use super::super::evaluate::{QualifiedColumn, RowEvaluationScope};
 use super::super::reader::SqlQueryContext;
-use super::super::rows::SqlResultSet;
 use super::super::syntax::{FromClauseSource, SqlExpression, SqlJoinKind};
-use super::super::value::wider;
 use super::super::view;
 use super::{bind_columns, renamed};
-use crate::interface::{ResultSetColumn, SqlValue};
+use crate::interface::SqlValue;
 use crate::world::SqlError;
 
 /// The rows of a FROM source, with each column qualified by its table name.
@@ -35,27 +33,6 @@ impl SqlQueryContext<'_> {
                 let rows = renamed(self.query(query, outer)?, columns)?;
                 Ok(FromClauseRows { columns: bind_columns(alias, &rows.columns), rows: rows.rows })
             }
-            FromClauseSource::Values { rows, alias, columns } => {
-                let mut result = SqlResultSet::default();
-                for row in rows {
-                    let empty = RowEvaluationScope::EMPTY;
-                    let scope = outer.unwrap_or(&empty);
-                    let kinds = row.iter().map(|item| self.infer_type(item, scope)).collect::<Result<Vec<_>, _>>()?;
-                    if result.columns.is_empty() {
-                        let column = |kind| ResultSetColumn { name: String::new(), kind, nullable: true };
-                        result.columns = kinds.iter().copied().map(column).collect();
-                    }
-                    if kinds.len() != result.columns.len() {
-                        return Err(SqlError::new(213, &[]));
-                    }
-                    for (column, kind) in result.columns.iter_mut().zip(kinds) {
-                        column.kind = wider(column.kind, kind);
-                    }
-                    result.rows.push(row.iter().map(|item| self.value(item, scope)).collect::<Result<Vec<_>, _>>()?);
-                }
-                let result = renamed(result, columns)?;
-                Ok(FromClauseRows { columns: bind_columns(alias, &result.columns), rows: result.rows })
-            }
             FromClauseSource::Join { kind, left, right, on } => self.join(*kind, left, right, on.as_ref(), outer),
         }
     }
@@ -75,10 +52,9 @@ impl SqlQueryContext<'_> {
             self.check_names(on, &RowEvaluationScope { columns: &columns, row: &[], group: None, outer })?;
         }
         let mut rows = Vec::new();
-        let mut right_matched = vec![false; right.rows.len()];
         for item in &left.rows {
             let mut matched = false;
-            for (at, other) in right.rows.iter().enumerate() {
+            for other in &right.rows {
                 let row: Vec<SqlValue> = item.iter().chain(other).cloned().collect();
                 let is_match = match on {
                     Some(on) => {
@@ -91,20 +67,14 @@ impl SqlQueryContext<'_> {
                 };
                 if is_match {
                     matched = true;
-                    right_matched[at] = true;
                     rows.push(row);
                 }
                 if rows.len() > ROWS_MAX {
                     return Err(SqlError::unsupported("a join of a million rows"));
                 }
             }
-            if !matched && matches!(kind, SqlJoinKind::Left | SqlJoinKind::Full) {
+            if !matched && kind == SqlJoinKind::Left {
                 rows.push(item.iter().cloned().chain(vec![SqlValue::Null; right.columns.len()]).collect());
-            }
-        }
-        if matches!(kind, SqlJoinKind::Right | SqlJoinKind::Full) {
-            for (other, _) in right.rows.iter().zip(&right_matched).filter(|(_, right_matched)| !**right_matched) {
-                rows.push(vec![SqlValue::Null; left.columns.len()].into_iter().chain(other.iter().cloned()).collect());
             }
         }
         Ok(FromClauseRows { columns, rows })

@@ -70,12 +70,9 @@ pub fn plain_backup(log: bool) -> BackupStatement {
         log,
         device: SqlExpression::Global(String::new()),
         copy_only: false,
-        differential: false,
         no_recovery: false,
         standby: None,
-        no_truncate: false,
         init: true,
-        stats: false,
         name: None,
     }
 }

@@ -84,7 +84,10 @@ fn sql_batches_support_variables_conditionals_and_subqueries() {
         ["db2", "db1"]
     );
     assert_eq!(
-        answer(&mut simulator, "SELECT v.a, COUNT(*) FROM (VALUES (1),(2),(1)) v(a) GROUP BY v.a HAVING COUNT(*) > 1"),
+        answer(
+            &mut simulator,
+            "SELECT availability_mode, COUNT(*) FROM sys.availability_replicas GROUP BY availability_mode HAVING COUNT(*) > 1"
+        ),
         ["1 2"]
     );
     assert_eq!(

@@ -153,9 +153,7 @@ fn primary_stays_in_restoring_state_after_tail_log_backup() {
     let (dir, mut simulator) = setup_shipping(false);
     assert!(simulator.execute("P", "CREATE TABLE mgc.dbo.t (id int); INSERT mgc.dbo.t VALUES (1)").succeeded());
     let tail = dir.path().join("tail.trn").display().to_string();
-    assert!(
-        simulator.execute("P", &format!("BACKUP LOG mgc TO DISK = N'{tail}' WITH NORECOVERY, STATS = 10")).succeeded()
-    );
+    assert!(simulator.execute("P", &format!("BACKUP LOG mgc TO DISK = N'{tail}' WITH NORECOVERY")).succeeded());
     assert_eq!(simulator.execute("P", "USE mgc").errors(), [927]);
     assert!(simulator.execute("L", &format!("RESTORE LOG mgc FROM DISK = N'{tail}' WITH RECOVERY")).succeeded());
     assert_eq!(simulator.execute("L", "SELECT id FROM mgc.dbo.t").lines(), ["1"]);
