@@ -103,7 +103,6 @@ pub struct AvailabilityReplicaSpec {
     /// all.
     pub secondary_allow: u8,
     pub session_timeout_seconds: i32,
-    pub routing_list: Vec<String>,
 }
 
 impl AvailabilityReplicaSpec {
@@ -118,7 +117,6 @@ impl AvailabilityReplicaSpec {
             failover,
             secondary_allow: 2,
             session_timeout_seconds: 10,
-            routing_list: Vec::new(),
         }
     }
 
@@ -268,7 +266,6 @@ fn add_group(world: &mut SimulationState, plan: &AvailabilityGroupSpec) {
             modified: at,
             backup_priority: 50,
             routing_url,
-            routing_list: replica.routing_list.clone(),
             seeding_manual: true,
         };
         config.members.insert(replica.instance.clone(), member);
@@ -364,14 +361,12 @@ impl SqlServerSimulationController {
         self.change(|world| world.faults.push(fault))
     }
 
-    /// Clears all injected faults: statement faults, cut links, client faults, quorum loss, rate limits and start
-    /// failures.
+    /// Clears all injected faults: statement faults, cut links, client faults, quorum loss and rate limits.
     pub fn heal(&self) -> Result<(), SimulationStateError> {
         self.change(|world| {
             world.faults.clear();
             world.cut.clear();
             world.clients.clear();
-            world.no_start.clear();
             world.send_limit.clear();
             world.redo_limit.clear();
             if let Some(cluster) = &mut world.cluster {
@@ -429,15 +424,6 @@ impl SqlServerSimulationController {
         self.change(|world| {
             world.options.load.insert(database.to_owned(), records_per_second);
         })
-    }
-
-    /// Makes the instance fail to start with this reason. `None` clears the fault.
-    pub fn set_no_start(&self, instance: &str, reason: Option<&str>) -> Result<(), SimulationStateError> {
-        self.change(|world| match reason {
-            Some(reason) => world.no_start.insert(instance.to_owned(), reason.to_owned()),
-            None => world.no_start.remove(instance),
-        })
-        .map(|_| ())
     }
 
     /// Returns the names of all running instances that consider themselves the primary of availability group `group`.

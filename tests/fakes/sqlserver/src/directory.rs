@@ -31,7 +31,7 @@ pub enum SimulationStateError {
 }
 
 /// The first bytes of the simulator's state file. Change them whenever the file format changes.
-const MAGIC: [u8; 8] = *b"BSQLW\x00\x00\x02";
+const MAGIC: [u8; 8] = *b"BSQLW\x00\x00\x03";
 /// File offset of the eight-byte simulation clock. The rest of the state follows it.
 const CLOCK_OFFSET: u64 = 8;
 

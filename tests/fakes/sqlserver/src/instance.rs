@@ -46,8 +46,6 @@ pub enum SqlServerStartError {
     Directory(#[from] SimulationStateError),
     #[error("instance {0} is not defined in the simulation")]
     Unknown(String),
-    #[error("{0}")]
-    Refused(String),
 }
 
 pub struct SimulatedSqlServerProcess {
@@ -88,9 +86,6 @@ impl SimulatedSqlServerProcess {
         let (_, world) = directory.load()?;
         let known = world.server(name).ok_or_else(|| SqlServerStartError::Unknown(name.to_owned()))?;
         let name = known.name.clone();
-        if let Some(reason) = world.no_start.get(&name) {
-            return Err(SqlServerStartError::Refused(reason.clone()));
-        }
         let liveness = directory.register_instance(&name)?;
         let instance = Arc::new(SimulatedSqlServerProcess {
             name,
@@ -261,7 +256,7 @@ impl SqlServerProcessState {
     }
 }
 
-/// Checks a login before a session is opened. Returns the database name, or the rejection or redirect for the client.
+/// Checks a login before a session is opened. Returns the database name, or the rejection for the client.
 fn check_login(world: &SimulationState, instance: &str, login: &SqlLoginRequest) -> Result<String, SqlLoginResult> {
     let failed = |error: SqlError| Err(SqlLoginResult::Refused(error.messages(1)));
     let server = &world.servers[instance];
@@ -279,34 +274,7 @@ fn check_login(world: &SimulationState, instance: &str, login: &SqlLoginRequest)
         return failed(SqlError::new(18456, &[&login.user]));
     }
     let requested = if login.database.is_empty() { account.default_database.as_str() } else { login.database.as_str() };
-    if let Some((host, port)) = read_only_route(world, instance, requested, login.read_only_intent) {
-        return Err(SqlLoginResult::Routed { host, port });
-    }
     Ok(requested.to_owned())
-}
-
-/// Returns the redirect for read-only routing. The primary sends the client to the first secondary in its routing list
-/// that is readable and connected.
-fn read_only_route(
-    world: &SimulationState,
-    instance: &str,
-    database: &str,
-    read_only_intent: bool,
-) -> Option<(String, u16)> {
-    if !read_only_intent {
-        return None;
-    }
-    let hadr = world.database(instance, database)?.hadr.as_ref()?;
-    let replica = world.replica(instance, &hadr.group).filter(|replica| replica.is_primary())?;
-    let own = replica.known.members.get(instance)?;
-    let target = own.routing_list.iter().find(|name| {
-        replica.sessions.get(*name).is_some_and(|session| session.connected)
-            && replica.known.members.get(*name).is_some_and(|member| member.secondary_allow > 0)
-    })?;
-    let member = &replica.known.members[target];
-    let url = member.routing_url.clone().unwrap_or_else(|| format!("TCP://{}", world.servers[target].address));
-    let (host, port) = url.trim_start_matches("TCP://").trim_start_matches("tcp://").rsplit_once(':')?;
-    Some((host.to_owned(), port.parse().ok()?))
 }
 
 fn state_error_message(error: &SimulationStateError) -> SqlServerMessage {

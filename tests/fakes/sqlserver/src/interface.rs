@@ -21,7 +21,7 @@ pub struct SqlLoginRequest {
     pub client_host: String,
     /// Whether the client connected with `ApplicationIntent=ReadOnly`.
     pub read_only_intent: bool,
-    /// Whether the connection is encrypted (for `sys.dm_exec_connections` and logins that require encryption).
+    /// Whether the connection is encrypted (for logins that require encryption).
     pub encrypted: bool,
 }
 

@@ -21,7 +21,6 @@ pub mod prelogin;
 pub mod login;
 pub mod parameter;
 pub mod request;
-pub mod prepared;
 
 pub mod calendar;
 pub mod codepage;

@@ -61,8 +61,6 @@ pub struct SimulationState {
     /// Pairs of instances that cannot reach each other. Each pair is sorted by name.
     pub cut: BTreeSet<(String, String)>,
     pub clients: BTreeMap<String, ClientConnectionMode>,
-    /// Instances that fail to start, with their error messages.
-    pub no_start: BTreeMap<String, String>,
     /// The log send rate limit from the primary to each instance, in KB per second. Unlimited if there is no entry.
     pub send_limit: BTreeMap<String, u32>,
     /// The redo rate limit of each instance, in KB per second.
@@ -106,7 +104,6 @@ impl SimulationState {
             faults: Vec::new(),
             cut: BTreeSet::new(),
             clients: BTreeMap::new(),
-            no_start: BTreeMap::new(),
             send_limit: BTreeMap::new(),
             redo_limit: BTreeMap::new(),
         }

@@ -214,10 +214,6 @@ fn folded(text: &str) -> String {
     text.trim_end_matches(' ').to_lowercase()
 }
 
-pub fn same_text(first: &str, other: &str) -> bool {
-    folded(first) == folded(other)
-}
-
 /// Compares two values. Returns `None` if either is NULL.
 pub fn compare(first: &SqlValue, other: &SqlValue) -> Result<Option<Ordering>, SqlError> {
     if matches!(first, SqlValue::Null) || matches!(other, SqlValue::Null) {

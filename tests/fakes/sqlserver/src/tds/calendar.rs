@@ -3,8 +3,6 @@
 const DAY_MS: i64 = 86_400_000;
 /// Days from 1900-01-01, the epoch of `datetime`, to 1970-01-01.
 const DAYS_1900_TO_1970: i64 = 25_567;
-/// Days from 0001-01-01, the epoch of `date` and `datetime2`, to 1970-01-01.
-const DAYS_0001_TO_1970: i64 = 719_162;
 
 /// Converts Unix milliseconds to the TDS `datetime` format: days since 1900, and the time of day rounded to the nearest
 /// 1/300 second.
@@ -26,15 +24,4 @@ pub fn from_datetime(days: i32, ticks: u32) -> i64 {
 /// Converts a TDS `smalldatetime` (days since 1900, and minutes) to Unix milliseconds.
 pub fn from_smalldatetime(days: u16, minutes: u16) -> i64 {
     (i64::from(days) - DAYS_1900_TO_1970) * DAY_MS + i64::from(minutes) * 60_000
-}
-
-/// Converts a TDS `date` (days since 0001-01-01) to Unix milliseconds.
-pub fn from_date(days: u32) -> i64 {
-    (i64::from(days) - DAYS_0001_TO_1970) * DAY_MS
-}
-
-/// Decodes `time(scale)`, in units of 10^-scale seconds, truncated to milliseconds.
-pub fn from_time(units: u64, scale: u8) -> Option<i64> {
-    let units_per_second = 10_u64.checked_pow(u32::from(scale))?;
-    i64::try_from(u128::from(units) * 1000 / u128::from(units_per_second)).ok().filter(|ms| *ms < DAY_MS)
 }

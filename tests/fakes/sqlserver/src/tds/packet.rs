@@ -159,11 +159,6 @@ impl PacketWriter {
         Self { kind, size, spid: 0, next_id: 1, body: BytesMut::new() }
     }
 
-    /// Sets the size of subsequent packets.
-    pub fn set_size(&mut self, size: usize) {
-        self.size = size;
-    }
-
     /// Sets the session id, which every packet carries.
     pub fn set_spid(&mut self, spid: u16) {
         self.spid = spid;

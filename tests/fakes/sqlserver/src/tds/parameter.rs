@@ -56,12 +56,8 @@ fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, Malf
             let bytes = cursor.take(if code == 0x3A { 4 } else { 8 })?;
             datetime(bytes, cursor)?
         }
-        0x7A | 0x3C => {
-            let bytes = cursor.take(if code == 0x7A { 4 } else { 8 })?;
-            money(bytes, cursor)?
-        }
         // The values of these type codes have a one-byte length prefix.
-        0x24 | 0x26 | 0x68 | 0x6D | 0x6E | 0x6F => {
+        0x24 | 0x26 | 0x68 | 0x6D | 0x6F => {
             cursor.u8()?;
             match read_u8_prefixed(cursor)? {
                 [] => SqlValue::Null,
@@ -70,7 +66,6 @@ fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, Malf
                     0x26 => integer(bytes, cursor)?,
                     0x68 => SqlValue::Bit(bytes[0] != 0),
                     0x6D => float(bytes, cursor)?,
-                    0x6E => money(bytes, cursor)?,
                     _ => datetime(bytes, cursor)?,
                 },
             }
@@ -80,18 +75,6 @@ fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, Malf
             match read_u8_prefixed(cursor)? {
                 [] => SqlValue::Null,
                 [sign, magnitude @ ..] => numeric(*sign != 0, magnitude, scale, cursor)?,
-            }
-        }
-        // The following type codes are date and time types. All of them except `date` (0x28) specify a scale.
-        0x28 => match read_u8_prefixed(cursor)? {
-            [] => SqlValue::Null,
-            bytes => SqlValue::DateTime(calendar::from_date(days(bytes, cursor)?)),
-        },
-        0x29..=0x2B => {
-            let scale = cursor.u8()?;
-            match read_u8_prefixed(cursor)? {
-                [] => SqlValue::Null,
-                bytes => scaled_time(code, scale, bytes, cursor)?,
             }
         }
         // The following string and binary types have a two-byte length prefix. Their `max` variants, such as
@@ -108,24 +91,6 @@ fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, Malf
                 (Some(bytes), 0xA5 | 0xAD) => SqlValue::Binary(bytes),
                 (Some(bytes), 0xE7 | 0xEF) => SqlValue::Text(utf16(&bytes)),
                 (Some(bytes), _) => SqlValue::Text(super::codepage::decode(&bytes)),
-            }
-        }
-        // The legacy large types: `image`, `text` and `ntext`.
-        0x22 | 0x23 | 0x63 => {
-            cursor.u32()?;
-            if code != 0x22 {
-                collation(cursor)?;
-            }
-            let length = cursor.u32()?;
-            if length == u32::MAX {
-                SqlValue::Null
-            } else {
-                let bytes = cursor.take(usize::try_from(length).map_err(|_| cursor.malformed())?)?;
-                match code {
-                    0x22 => SqlValue::Binary(bytes.to_vec()),
-                    0x23 => SqlValue::Text(super::codepage::decode(bytes)),
-                    _ => SqlValue::Text(utf16(bytes)),
-                }
             }
         }
         _ => return Ok(None),
@@ -204,19 +169,6 @@ fn datetime(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, Malformed
     }
 }
 
-/// Decodes a `money` value, which counts ten-thousandths of a unit. In the eight-byte form, the high 32 bits come
-/// first.
-fn money(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
-    let units = match *bytes {
-        [a, b, c, d] => i64::from(i32::from_le_bytes([a, b, c, d])),
-        [a, b, c, d, e, f, g, h] => {
-            i64::from(i32::from_le_bytes([a, b, c, d])) << 32 | i64::from(u32::from_le_bytes([e, f, g, h]))
-        }
-        _ => return Err(cursor.malformed()),
-    };
-    Ok(scaled(i128::from(units), 4))
-}
-
 fn guid(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
     let wire: [u8; 16] = bytes.try_into().map_err(|_| cursor.malformed())?;
     Ok(SqlValue::Guid(swap_guid_byte_order(wire)))
@@ -250,38 +202,4 @@ fn numeric(
 fn scaled(units: i128, scale: u8) -> SqlValue {
     let one = 10_i128.pow(u32::from(scale));
     if units % one == 0 { SqlValue::Numeric(units / one) } else { SqlValue::Float(units as f64 / one as f64) }
-}
-
-fn days(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<u32, MalformedTdsMessage> {
-    match *bytes {
-        [a, b, c] => Ok(u32::from_le_bytes([a, b, c, 0])),
-        _ => Err(cursor.malformed()),
-    }
-}
-
-fn scaled_time(code: u8, scale: u8, bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
-    let time_length = match scale {
-        0..=2 => 3,
-        3 | 4 => 4,
-        5..=7 => 5,
-        _ => return Err(cursor.malformed()),
-    };
-    let (time, rest) = bytes.split_at_checked(time_length).ok_or(cursor.malformed())?;
-    let mut units = [0; 8];
-    units[..time_length].copy_from_slice(time);
-    let time_ms = calendar::from_time(u64::from_le_bytes(units), scale).ok_or(cursor.malformed())?;
-    match (code, rest) {
-        // A value of the SQL type `time` (0x29) is converted to text, because the simulator has no time-only type.
-        (0x29, []) => Ok(SqlValue::Text(format!(
-            "{:02}:{:02}:{:02}.{:03}",
-            time_ms / 3_600_000,
-            time_ms / 60_000 % 60,
-            time_ms / 1000 % 60,
-            time_ms % 1000
-        ))),
-        (0x2A, date) => Ok(SqlValue::DateTime(calendar::from_date(days(date, cursor)?) + time_ms)),
-        // A `datetimeoffset` (0x2B) already stores its time in UTC, so the two offset bytes are ignored.
-        (0x2B, [date @ .., _, _]) => Ok(SqlValue::DateTime(calendar::from_date(days(date, cursor)?) + time_ms)),
-        _ => Err(cursor.malformed()),
-    }
 }

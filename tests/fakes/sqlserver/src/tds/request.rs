@@ -5,7 +5,7 @@
 
 use super::cursor::{ByteCursor, MalformedTdsMessage, utf16};
 use super::parameter::{self, RpcParameterError};
-use crate::interface::SqlRpcParameter;
+use crate::interface::{SqlRpcParameter, SqlSessionRequest, SqlValue};
 
 /// Skips the ALL_HEADERS block that precedes every request, checking only its structure.
 pub fn skip_headers(cursor: &mut ByteCursor<'_>) -> Result<(), MalformedTdsMessage> {
@@ -38,6 +38,52 @@ pub fn batch(body: &[u8]) -> Result<String, MalformedTdsMessage> {
 pub struct RpcCall {
     pub name: String,
     pub parameters: Vec<SqlRpcParameter>,
+}
+
+impl RpcCall {
+    pub fn into_request(self) -> SqlSessionRequest {
+        let unqualified = self.name.rsplit('.').next().unwrap_or_default().trim_matches(['[', ']']);
+        if unqualified.eq_ignore_ascii_case("sp_executesql") {
+            return execute_sql(self.parameters);
+        }
+        SqlSessionRequest::Procedure { name: self.name, parameters: self.parameters }
+    }
+}
+
+/// Builds an `sp_executesql` request, giving a name to each unnamed parameter. The first two are named `@stmt` and
+/// `@params`. The others take their names from the declaration list in `@params`.
+fn execute_sql(mut parameters: Vec<SqlRpcParameter>) -> SqlSessionRequest {
+    for (parameter, name) in parameters.iter_mut().zip(["@stmt", "@params"]) {
+        name.clone_into(&mut parameter.name);
+    }
+    let declared = match parameters.get(1).map(|declarations| &declarations.value) {
+        Some(SqlValue::Text(declarations)) => declared_names(declarations),
+        _ => Vec::new(),
+    };
+    for (parameter, name) in parameters.iter_mut().skip(2).zip(declared) {
+        if parameter.name.is_empty() {
+            parameter.name = name;
+        }
+    }
+    SqlSessionRequest::Procedure { name: "sp_executesql".to_owned(), parameters }
+}
+
+/// Extracts the parameter names from a declaration list such as `@a int, @b decimal(10,2) OUTPUT`.
+fn declared_names(declarations: &str) -> Vec<String> {
+    let mut depth = 0_usize;
+    declarations
+        .split(|character| {
+            match character {
+                '(' => depth += 1,
+                ')' => depth = depth.saturating_sub(1),
+                _ => {}
+            }
+            character == ',' && depth == 0
+        })
+        .filter_map(|declaration| declaration.split_whitespace().next())
+        .filter(|name| name.starts_with('@'))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// The procedure names for the well-known procedure ids 1 to 15.

@@ -18,7 +18,6 @@ use super::handshake::{self, AuthenticatedTdsSession, HandshakeError};
 use super::login::TdsVersion;
 use super::packet::{PacketWriter, TdsClientMessage, TdsMessageAssembler, TdsPacket, TdsPacketType};
 use super::parameter::RpcParameterError;
-use super::prepared::{PreparedStatements, ResolvedRpcCall};
 use super::request::{self, RpcCall, TransactionManagerRequest};
 use super::response::ResponseEncoder;
 use super::token::{self, DoneTokenStatus, DoneTokenType, EnvChangeToken};
@@ -103,7 +102,6 @@ struct TdsSession<S> {
     login_database: String,
     database: String,
     disconnect: CancellationToken,
-    prepared: PreparedStatements,
     transaction: u64,
     transactions: u64,
     /// The engine task that was still running when the connection closed.
@@ -129,7 +127,6 @@ where
             login_database: authenticated.database.clone(),
             database: authenticated.database,
             disconnect: authenticated.disconnect,
-            prepared: PreparedStatements::default(),
             transaction: 0,
             transactions: 0,
             unfinished: None,
@@ -225,7 +222,6 @@ where
 
     async fn reset(&mut self) {
         self.context.server.reset(self.spid).await;
-        self.prepared = PreparedStatements::default();
         self.transaction = 0;
         let out = &mut self.outbox.body;
         token::put_change(out, EnvChangeToken::Reset);
@@ -242,28 +238,11 @@ where
         }
         for (index, call) in calls.into_iter().enumerate() {
             let more = index < last;
-            let response_part = match self.prepared.resolve_call(call) {
-                ResolvedRpcCall::Execute { request, handle_output } => {
-                    match self.run(request, TdsRequestKind::Procedure { handle_output, more }).await? {
-                        RequestCompletionStatus::Completed => continue,
-                        // A cancellation also applies to the remaining RPC calls in this message, so skip them.
-                        RequestCompletionStatus::Cancelled => break,
-                    }
-                }
-                ResolvedRpcCall::ReturnHandle(handle) => SqlResponsePart::Output(handle),
-                ResolvedRpcCall::Reset => {
-                    self.reset().await;
-                    SqlResponsePart::ReturnStatus(0)
-                }
-                ResolvedRpcCall::Nothing => SqlResponsePart::ReturnStatus(0),
-                ResolvedRpcCall::Refused(message) => SqlResponsePart::Message(message),
-            };
-            let mut response = ResponseEncoder::new(self.context.server.name(), self.version, true, &mut self.database);
-            let out = &mut self.outbox.body;
-            response
-                .put(out, response_part)
-                .and_then(|()| response.finish(out, more))
-                .expect("an integer or a message can always be encoded");
+            let status = self.run(call.into_request(), TdsRequestKind::Procedure { more }).await?;
+            // A cancellation also applies to the remaining RPC calls in this message, so skip them.
+            if matches!(status, RequestCompletionStatus::Cancelled) {
+                break;
+            }
         }
         self.end_message().await
     }
@@ -348,12 +327,7 @@ where
             RequestCompletionStatus::Completed
         };
         let more = match request_kind {
-            TdsRequestKind::Procedure { handle_output, more } => {
-                if let Some(handle) = handle_output {
-                    self.put(&mut response, SqlResponsePart::Output(handle));
-                }
-                more
-            }
+            TdsRequestKind::Procedure { more } => more,
             TdsRequestKind::Transaction(transaction) => {
                 if !response.has_failed() && !response.is_cancelled() {
                     self.put_transaction(&transaction);
@@ -509,7 +483,7 @@ enum RequestCompletionStatus {
 /// The kind of request that the engine is executing.
 enum TdsRequestKind {
     Batch,
-    Procedure { handle_output: Option<crate::interface::SqlRpcParameter>, more: bool },
+    Procedure { more: bool },
     Transaction(TransactionManagerRequest),
 }
 

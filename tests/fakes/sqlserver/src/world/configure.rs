@@ -15,10 +15,7 @@ pub enum AvailabilityReplicaOption {
     Failover(ReplicaFailoverMode),
     SessionTimeout(i32),
     BackupPriority(i32),
-    PrimaryAllow(u8),
     SecondaryAllow(u8),
-    RoutingUrl(String),
-    RoutingList(Vec<String>),
     Endpoint(String),
     SeedingManual(bool),
 }
@@ -156,10 +153,7 @@ pub(super) fn apply_replica_option(member: &mut AvailabilityReplicaConfig, optio
         AvailabilityReplicaOption::Failover(value) => member.failover = *value,
         AvailabilityReplicaOption::SessionTimeout(seconds) => member.session_timeout_seconds = (*seconds).max(5),
         AvailabilityReplicaOption::BackupPriority(value) => member.backup_priority = *value,
-        AvailabilityReplicaOption::PrimaryAllow(value) => member.primary_allow = *value,
         AvailabilityReplicaOption::SecondaryAllow(value) => member.secondary_allow = *value,
-        AvailabilityReplicaOption::RoutingUrl(value) => member.routing_url = Some(value.clone()),
-        AvailabilityReplicaOption::RoutingList(value) => member.routing_list = value.clone(),
         AvailabilityReplicaOption::Endpoint(value) => member.endpoint = value.clone(),
         AvailabilityReplicaOption::SeedingManual(value) => member.seeding_manual = *value,
     }

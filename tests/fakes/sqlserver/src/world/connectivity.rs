@@ -37,14 +37,6 @@ impl SimulationState {
             self.servers.values().filter(|other| other.node == node).all(|other| !self.is_cut(instance, &other.name))
         })
     }
-
-    /// Whether the server's cluster node is up. The SQL Server process may still be down.
-    pub fn node_up(&self, instance: &str) -> bool {
-        let node = self.servers.get(instance).map(|server| server.node.as_str());
-        self.cluster
-            .as_ref()
-            .is_none_or(|cluster| cluster.members.iter().any(|member| Some(member.name.as_str()) == node && member.up))
-    }
 }
 
 fn ordered(first: &str, other: &str) -> (String, String) {

@@ -99,7 +99,6 @@ pub struct AvailabilityReplicaConfig {
     pub modified: i64,
     pub backup_priority: i32,
     pub routing_url: Option<String>,
-    pub routing_list: Vec<String>,
     pub seeding_manual: bool,
 }
 

@@ -91,7 +91,6 @@ impl SimulationState {
             modified: self.clock,
             backup_priority: 50,
             routing_url: None,
-            routing_list: Vec::new(),
             seeding_manual: true,
         };
         for option in options {

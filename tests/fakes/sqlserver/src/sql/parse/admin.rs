@@ -144,11 +144,13 @@ impl SqlParser<'_> {
 
     fn replica_option(&mut self) -> Result<AvailabilityReplicaOption, SqlError> {
         let name = self.name()?.to_uppercase();
-        if matches!(name.as_str(), "PRIMARY_ROLE" | "SECONDARY_ROLE") {
+        if name == "SECONDARY_ROLE" {
             self.expect_symbol("(")?;
-            let option = self.role_option(name == "PRIMARY_ROLE")?;
+            self.expect("ALLOW_CONNECTIONS")?;
+            self.expect_symbol("=")?;
+            let allowed = self.one_of(&[("NO", 0), ("READ_ONLY", 1), ("ALL", 2)])?;
             self.expect_symbol(")")?;
-            return Ok(option);
+            return Ok(AvailabilityReplicaOption::SecondaryAllow(allowed));
         }
         self.expect_symbol("=")?;
         Ok(match name.as_str() {
@@ -168,30 +170,6 @@ impl SqlParser<'_> {
                 AvailabilityReplicaOption::SeedingManual(self.one_of(&[("MANUAL", true), ("AUTOMATIC", false)])?)
             }
             "ENDPOINT_URL" => AvailabilityReplicaOption::Endpoint(self.text()?),
-            _ => return Err(SqlError::syntax(&name)),
-        })
-    }
-
-    fn role_option(&mut self, primary: bool) -> Result<AvailabilityReplicaOption, SqlError> {
-        let name = self.name()?.to_uppercase();
-        self.expect_symbol("=")?;
-        Ok(match (name.as_str(), primary) {
-            ("ALLOW_CONNECTIONS", true) => {
-                AvailabilityReplicaOption::PrimaryAllow(self.one_of(&[("ALL", 2), ("READ_WRITE", 3)])?)
-            }
-            ("ALLOW_CONNECTIONS", false) => {
-                AvailabilityReplicaOption::SecondaryAllow(self.one_of(&[("NO", 0), ("READ_ONLY", 1), ("ALL", 2)])?)
-            }
-            ("READ_ONLY_ROUTING_URL", false) => AvailabilityReplicaOption::RoutingUrl(self.text()?),
-            ("READ_ONLY_ROUTING_LIST", true) => {
-                if self.eat_keyword("NONE") {
-                    return Ok(AvailabilityReplicaOption::RoutingList(Vec::new()));
-                }
-                self.expect_symbol("(")?;
-                let list = self.list(SqlParser::text)?;
-                self.expect_symbol(")")?;
-                AvailabilityReplicaOption::RoutingList(list)
-            }
             _ => return Err(SqlError::syntax(&name)),
         })
     }

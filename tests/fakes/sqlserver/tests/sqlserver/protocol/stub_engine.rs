@@ -178,7 +178,6 @@ impl SqlBackend for StubSqlEngine {
                 ]);
             }
             "routed" => return SqlLoginResult::Routed { host: "replica.example".into(), port: 14_331 },
-            "never" => std::future::pending::<()>().await,
             _ => {}
         }
         let spid = self.next.fetch_add(1, Ordering::SeqCst);
@@ -203,11 +202,6 @@ impl SqlBackend for StubSqlEngine {
         self.record(StubEngineEvent::Requested(spid, request.clone()));
         let ended = match request {
             SqlSessionRequest::Batch(text) => self.batch(spid, &text, &answers, &cancelled).await,
-            SqlSessionRequest::Procedure { name, .. } if name == "sp_wait" => {
-                cancelled.cancelled().await;
-                self.record(StubEngineEvent::Cancelled(spid));
-                Ok(())
-            }
             SqlSessionRequest::Procedure { name, parameters } => procedure(&name, parameters, &answers).await,
         };
         if ended.is_err() {
@@ -282,7 +276,7 @@ impl StubSqlEngine {
                 answers.send(failed()).await
             }
             _ => {
-                for answer in immediate_responses(spid, command, rest) {
+                for answer in immediate_responses(command, rest) {
                     answers.send(answer).await?;
                 }
                 Ok(())
@@ -293,7 +287,7 @@ impl StubSqlEngine {
 
 /// Returns the response to a command that completes immediately. This is a separate, non-async function because each
 /// `await` in the async code adds compile time.
-fn immediate_responses(spid: SqlSessionId, command: &str, rest: &str) -> Vec<SqlResponsePart> {
+fn immediate_responses(command: &str, rest: &str) -> Vec<SqlResponsePart> {
     let ended = || SqlResponsePart::Done { rows: None, failed: false };
     let columns = || SqlResponsePart::Columns(vec![column("v", SqlType::Int)]);
     let row = |value| SqlResponsePart::Row(vec![value]);
@@ -302,7 +296,6 @@ fn immediate_responses(spid: SqlSessionId, command: &str, rest: &str) -> Vec<Sql
         ("SELECT", number) if number.parse::<i32>().is_ok() => {
             one_value(SqlType::Int, SqlValue::Int(number.parse().unwrap()))
         }
-        ("SPID", "") => one_value(SqlType::SmallInt, SqlValue::SmallInt(spid as i16)),
         ("TYPES", "") => {
             let (columns, values): (Vec<_>, Vec<_>) = types().into_iter().unzip();
             let nulls = vec![SqlValue::Null; values.len()];
