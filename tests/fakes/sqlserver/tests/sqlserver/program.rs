@@ -90,6 +90,10 @@ impl SimulatorFixture {
         Self { directory, control }
     }
 
+    fn with_one_instance() -> Self {
+        Self::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD))
+    }
+
     fn start(&self, instance: &str) -> InstanceProcess {
         InstanceProcess::start(&self.directory.path().join("world"), instance)
     }
@@ -122,8 +126,7 @@ async fn wait_for_value(target: &SqlConnectionSettings, sql: &str, expected: &st
 
 #[tokio::test]
 async fn instance_answers_all_client_drivers_before_and_after_restart() {
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     for _ in 0..2 {
         let mut process = simulator.start("S1");
         for client in ALL {
@@ -140,8 +143,7 @@ async fn instance_answers_all_client_drivers_before_and_after_restart() {
 
 #[tokio::test]
 async fn clients_work_with_default_driver_settings() {
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     let process = simulator.start("S1");
     for client in ALL {
         let target = process.target().defaults();
@@ -153,8 +155,7 @@ async fn clients_work_with_default_driver_settings() {
 
 #[tokio::test]
 async fn second_process_for_same_instance_fails_to_start() {
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     let mut first = simulator.start("S1");
     let second = InstanceProcess::command(&simulator.directory.path().join("world"), "S1")
         .stderr(Stdio::piped())
@@ -188,8 +189,7 @@ async fn forced_encryption_rejects_plaintext_clients() {
 #[tokio::test]
 async fn instance_presents_configured_certificate() {
     let authority = TestCertificateAuthority::new();
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     let mut command = InstanceProcess::command(&simulator.directory.path().join("world"), "S1");
     command.args(["--listen", "127.0.0.1:0", "--encryption", "forced"]);
     command.arg("--certificate").arg(authority.server_chain.path()).arg("--key").arg(authority.server_key.path());
@@ -228,8 +228,7 @@ async fn availability_group_listener_routes_to_new_primary_after_failover() {
 
 #[tokio::test]
 async fn injected_connection_fault_makes_server_refuse_or_ignore_clients() {
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     let process = simulator.start("S1");
     let target = process.target();
     wait_for_value(&target, "SELECT @@SERVERNAME", "S1").await;
@@ -263,8 +262,7 @@ async fn injected_connection_fault_makes_server_refuse_or_ignore_clients() {
 
 #[tokio::test]
 async fn session_killed_by_another_session_receives_error_596() {
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     let process = simulator.start("S1");
     for client in ALL {
         let target = process.target();
@@ -291,8 +289,7 @@ async fn session_killed_by_another_session_receives_error_596() {
 
 #[tokio::test]
 async fn long_running_statement_can_be_cancelled() {
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     let process = simulator.start("S1");
     let target = process.target().timeout_s(5);
     let results = run(SqlClientDriver::PyTds, &target, ["WAITFOR DELAY '00:05:00'", "SELECT 1"]).await.unwrap();
@@ -302,8 +299,7 @@ async fn long_running_statement_can_be_cancelled() {
 
 #[tokio::test]
 async fn failed_login_returns_sql_server_error_messages() {
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     let process = simulator.start("S1");
     for client in ALL {
         let failure = run(client, &process.target().database("nodb"), ["SELECT 1"]).await.unwrap_err();
@@ -322,8 +318,7 @@ async fn failed_login_returns_sql_server_error_messages() {
 
 #[tokio::test]
 async fn query_parameters_are_passed_to_sql_engine() {
-    let simulator =
-        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let simulator = SimulatorFixture::with_one_instance();
     let process = simulator.start("S1");
     let values = vec![json!(7), json!("größer"), json!(true)];
     for (client, sql) in [

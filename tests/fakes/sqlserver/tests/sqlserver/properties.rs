@@ -3,17 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use baton_sqlserver::control::SqlServerSimulationBuilder;
 use baton_sqlserver::control::in_process::InProcessSqlServerSimulator;
-use baton_sqlserver::control::{AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerSimulationBuilder};
 use baton_sqlserver::sql::parse;
 use baton_sqlserver::world::database::DatabaseSynchronizationState;
-use baton_sqlserver::world::group::{
-    AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaFailoverMode, ReplicaRole,
-};
-use baton_sqlserver::world::{InstanceProcessState, SimulationState, SimulationTimings, SqlServerBehaviorAssumptions};
+use baton_sqlserver::world::group::{AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaRole};
+use baton_sqlserver::world::{InstanceProcessState, SimulationState, SqlServerBehaviorAssumptions};
 use proptest::prelude::*;
 
-const NOW: i64 = 1_795_230_000_000;
+use crate::rules::{NOW, three_replica_builder};
+
 const INSTANCES: [&str; 3] = ["S1", "S2", "S3"];
 const DATABASES: [&str; 2] = ["db1", "db2"];
 
@@ -79,42 +78,7 @@ fn build_simulator(
     seed: u64,
     doubts: SqlServerBehaviorAssumptions,
 ) -> InProcessSqlServerSimulator {
-    let external = |name: &str, mode| AvailabilityReplicaSpec::new(name, mode, ReplicaFailoverMode::External);
-    let replicas = match cluster {
-        AvailabilityGroupClusterType::Wsfc => {
-            vec![
-                AvailabilityReplicaSpec::automatic("S1"),
-                AvailabilityReplicaSpec::automatic("S2"),
-                AvailabilityReplicaSpec::asynchronous("S3"),
-            ]
-        }
-        AvailabilityGroupClusterType::None => {
-            vec![
-                AvailabilityReplicaSpec::synchronous("S1"),
-                AvailabilityReplicaSpec::synchronous("S2"),
-                AvailabilityReplicaSpec::asynchronous("S3"),
-            ]
-        }
-        AvailabilityGroupClusterType::External => vec![
-            external("S1", ReplicaAvailabilityMode::Synchronous),
-            external("S2", ReplicaAvailabilityMode::Synchronous),
-            external("S3", ReplicaAvailabilityMode::Asynchronous),
-        ],
-    };
-    let mut builder = SqlServerSimulationBuilder::new().seed(seed).options(SimulationTimings::quick()).doubts(doubts);
-    for (at, name) in INSTANCES.iter().enumerate() {
-        builder = builder.instance(name, &format!("127.0.0.1:{at}"), "x");
-    }
-    let databases = DATABASES.map(str::to_owned).to_vec();
-    let group = AvailabilityGroupSpec {
-        name: "ag1".into(),
-        cluster,
-        databases,
-        replicas,
-        listener: None,
-        required_synchronized: 0,
-    };
-    let mut simulator = InProcessSqlServerSimulator::new(builder.group(group).build(NOW));
+    let mut simulator = InProcessSqlServerSimulator::new(three_replica_builder(cluster, doubts).seed(seed).build(NOW));
     simulator.world.options.load.insert("db2".into(), 20);
     for database in DATABASES {
         assert!(

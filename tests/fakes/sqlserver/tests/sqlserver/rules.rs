@@ -16,12 +16,12 @@ use baton_sqlserver::world::{SimulationTimings, SqlServerBehaviorAssumptions};
 /// A fixed timestamp on 2026-11-21.
 pub const NOW: i64 = 1_795_230_000_000;
 
-/// Builds the availability group `ag1` with databases `db1` and `db2`. Instance S1 is the primary, S2 a synchronous
+/// Describes the availability group `ag1` with databases `db1` and `db2`. Instance S1 is the primary, S2 a synchronous
 /// secondary and S3 an asynchronous one.
-pub fn three_replicas(
+pub fn three_replica_builder(
     cluster: AvailabilityGroupClusterType,
     unconfirmed_behavior: SqlServerBehaviorAssumptions,
-) -> InProcessSqlServerSimulator {
+) -> SqlServerSimulationBuilder {
     let (first, second) = match cluster {
         AvailabilityGroupClusterType::Wsfc => {
             (AvailabilityReplicaSpec::automatic("S1"), AvailabilityReplicaSpec::automatic("S2"))
@@ -40,7 +40,7 @@ pub fn three_replicas(
         }
         _ => AvailabilityReplicaSpec::asynchronous("S3"),
     };
-    let world = SqlServerSimulationBuilder::new()
+    SqlServerSimulationBuilder::new()
         .options(SimulationTimings::quick())
         .doubts(unconfirmed_behavior)
         .instance("S1", "127.0.0.1:11", "secret")
@@ -60,8 +60,13 @@ pub fn three_replicas(
             listener: None,
             required_synchronized: 0,
         })
-        .build(NOW);
-    InProcessSqlServerSimulator::new(world)
+}
+
+pub fn three_replicas(
+    cluster: AvailabilityGroupClusterType,
+    unconfirmed_behavior: SqlServerBehaviorAssumptions,
+) -> InProcessSqlServerSimulator {
+    InProcessSqlServerSimulator::new(three_replica_builder(cluster, unconfirmed_behavior).build(NOW))
 }
 
 pub fn wsfc() -> InProcessSqlServerSimulator {
@@ -81,6 +86,16 @@ pub fn wait_until(
         simulator.advance(50);
     }
     panic!("timed out waiting until {description}");
+}
+
+pub fn wait_for_primary(simulator: &mut InProcessSqlServerSimulator, instance: &str) {
+    wait_until(simulator, &format!("{instance} is primary"), |simulator| role(simulator, instance) == "PRIMARY ONLINE");
+}
+
+/// Waits until [`database_states`] returns `states`.
+pub fn wait_for_databases(simulator: &mut InProcessSqlServerSimulator, instance: &str, states: [&str; 2]) {
+    let description = format!("{instance} has {states:?}");
+    wait_until(simulator, &description, |simulator| database_states(simulator, instance) == states);
 }
 
 /// Returns the local replica's role as the instance reports it.

@@ -4,8 +4,8 @@ Called with `pytds` or `pymssql`; reads one JSON document from stdin, prints one
 says is passed on; nothing is decided here.
 
 In:  {"host", "port", "user", "password", "database", "cafile", "read_only", "defaults", "timeout",
-      "statements": [text | {"sql", "parameters"} | {"procedure", "parameters"}]}
-Out: {"login": null | FAILURE, "version": text,
+      "statements": [{"sql", "parameters"} | {"procedure", "parameters"}]}
+Out: {"login": null | FAILURE,
       "answers": [{"sets": [{"columns": [name], "rows": [[value]]}], "messages": [text], "status": number} | FAILURE]}
 FAILURE: {"errors": [{"number", "class", "message"}], "text": text}
 """
@@ -77,9 +77,6 @@ class PyTds:
         )
         self.cursor = self.connection.cursor()
 
-    def version(self):
-        return hex(self.connection.tds_version)
-
     def messages(self):
         return self.connection._conn.main_session.messages if self.connection._conn else []
 
@@ -142,9 +139,6 @@ class PyMsSql:
         self.said = []
         self.connection.set_msghandler(self.hear)
 
-    def version(self):
-        return self.connection.tds_version_tuple and ".".join(map(str, self.connection.tds_version_tuple))
-
     def hear(self, state, severity, server, procedure, line, message):
         self.said.append(text_of(message))
 
@@ -196,9 +190,6 @@ class PyMsSqlDefaults(PyMsSql):
         )
         self.cursor = self.dbapi.cursor()
 
-    def version(self):
-        return ""
-
     def run(self, statement):
         self.cursor.execute(statement["sql"], tuple(statement["parameters"]) or None)
         sets = []
@@ -239,7 +230,7 @@ def main():
     name = sys.argv[1]
     ask = json.load(sys.stdin)
     kinds = {"pytds": PyTds, "pymssql": PyMsSqlDefaults if ask["defaults"] else PyMsSql}
-    out = {"login": None, "version": "", "answers": []}
+    out = {"login": None, "answers": []}
     try:
         client = kinds[name](ask)
     except ImportError:
@@ -248,10 +239,7 @@ def main():
         out["login"] = login_failure(name, error)
         print(json.dumps(out))
         return
-    out["version"] = client.version()
     for statement in ask["statements"]:
-        if isinstance(statement, str):
-            statement = {"sql": statement, "parameters": []}
         try:
             out["answers"].append(client.run(statement))
         except Exception as error:

@@ -1,23 +1,13 @@
 //! Query cancellation (TDS attention), and reuse of the connection afterwards.
 
-use baton_sqlserver::tds::ServerEncryptionMode;
 use futures::TryStreamExt as _;
 use serde_json::json;
 use tiberius::QueryItem;
 
-use super::encryption::{TiberiusClient, connect_plain};
-use super::requests::target;
-use super::stub_engine::{StubEngineEvent, StubTdsServer};
+use super::encryption::{connect_plain, select_one};
+use super::requests::{start_instance, target};
+use super::stub_engine::StubEngineEvent;
 use crate::clients::{SqlClientDriver, run};
-
-async fn start_instance() -> StubTdsServer {
-    StubTdsServer::start(ServerEncryptionMode::Available, None).await
-}
-
-async fn select_one(client: &mut TiberiusClient) -> i32 {
-    let row = client.simple_query("SELECT 1").await.unwrap().into_row().await.unwrap().unwrap();
-    row.try_get::<i32, _>(0).unwrap().unwrap()
-}
 
 fn count_cancellations(events: &[StubEngineEvent]) -> usize {
     events.iter().filter(|event| matches!(event, StubEngineEvent::Cancelled(_))).count()

@@ -31,7 +31,7 @@ pub async fn connect_plain(instance: &StubTdsServer) -> TiberiusClient {
     connect(instance, config(instance, EncryptionLevel::NotSupported)).await.unwrap()
 }
 
-async fn select_one(client: &mut TiberiusClient) -> i32 {
+pub async fn select_one(client: &mut TiberiusClient) -> i32 {
     let row = client.simple_query("SELECT 1").await.unwrap().into_row().await.unwrap().unwrap();
     row.try_get::<i32, _>(0).unwrap().unwrap()
 }

@@ -10,7 +10,7 @@ use crate::clients::{
 };
 use crate::test_ca::TestCertificateAuthority;
 
-async fn start_instance() -> StubTdsServer {
+pub async fn start_instance() -> StubTdsServer {
     StubTdsServer::start(ServerEncryptionMode::Available, None).await
 }
 

@@ -6,14 +6,10 @@ use futures::TryStreamExt as _;
 use tiberius::error::Error;
 
 use super::encryption::{config, connect, connect_plain};
-use super::requests::target;
+use super::requests::{start_instance, target};
 use super::stub_engine::{StubEngineEvent, StubTdsServer};
 use crate::clients::{ALL, SqlClientDriver, run};
 use crate::test_ca::TestCertificateAuthority;
-
-async fn start_instance() -> StubTdsServer {
-    StubTdsServer::start(ServerEncryptionMode::Available, None).await
-}
 
 async fn wait_for_request(instance: &StubTdsServer) {
     instance

@@ -1,12 +1,17 @@
 //! Injected statement faults, and regressions found by property tests.
 
-use super::{database_states, role, wait_until, wsfc};
+use super::{database_states, role, wait_for_databases, wait_for_primary, wait_until, wsfc};
 use baton_sqlserver::control::StatementFault;
 use baton_sqlserver::control::StatementFaultKind;
 use baton_sqlserver::interface::SqlResponsePart;
 use baton_sqlserver::world::InstanceProcessState;
 
 const FAILOVER: &str = "ALTER AVAILABILITY GROUP [ag1] FAILOVER";
+
+/// A fault for the next statement that contains `statement`, on any instance.
+fn fault_on(statement: &str, what: StatementFaultKind) -> StatementFault {
+    StatementFault { instance: None, statement: statement.into(), times: Some(1), what }
+}
 
 fn fault(what: StatementFaultKind) -> StatementFault {
     StatementFault {
@@ -22,10 +27,8 @@ fn failover_can_succeed_even_though_its_statement_returns_error() {
     let mut simulator = wsfc();
     simulator.world.faults.push(fault(StatementFaultKind::FailAfterEffect { number: 41131, text: None }));
     assert_eq!(simulator.execute("S2", FAILOVER).errors(), [41131]);
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
-    wait_until(&mut simulator, "S1 is synchronized", |simulator| {
-        database_states(simulator, "S1") == ["db1 2 0 - 0", "db2 2 0 - 0"]
-    });
+    wait_for_primary(&mut simulator, "S2");
+    wait_for_databases(&mut simulator, "S1", ["db1 2 0 - 0", "db2 2 0 - 0"]);
     simulator.world.doubts.late_failure_is_error = false;
     simulator.world.faults.push(StatementFault {
         instance: None,
@@ -52,18 +55,12 @@ fn injected_crash_can_happen_before_or_after_statement_takes_effect() {
     assert!(simulator.execute("S2", FAILOVER).unfinished);
     assert_eq!(simulator.alive["S2"], InstanceProcessState::Dead);
     simulator.start("S2");
-    wait_until(&mut simulator, "S2 is synchronized", |simulator| {
-        database_states(simulator, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]
-    });
+    wait_for_databases(&mut simulator, "S2", ["db1 2 0 - 0", "db2 2 0 - 0"]);
     assert_eq!(role(&mut simulator, "S1"), "PRIMARY ONLINE");
-    simulator.world.faults.push(StatementFault {
-        statement: "insert".into(),
-        instance: None,
-        ..fault(StatementFaultKind::DieAfter)
-    });
+    simulator.world.faults.push(fault_on("insert", StatementFaultKind::DieAfter));
     assert!(simulator.execute("S1", "CREATE TABLE db1.dbo.t (id int)").succeeded());
     assert!(simulator.execute("S1", "INSERT db1.dbo.t VALUES (1)").unfinished);
-    wait_until(&mut simulator, "S2 takes over", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
     assert_eq!(
         simulator.execute("S2", "SELECT id FROM db1.dbo.t").lines(),
         ["1"],
@@ -77,27 +74,18 @@ fn injected_faults_can_delay_drop_or_withhold_responses() {
     for (what, ms) in
         [(StatementFaultKind::Delay { ms: 3000 }, 3000), (StatementFaultKind::AnswerLate { ms: 5000 }, 5000)]
     {
-        simulator.world.faults.push(StatementFault {
-            instance: None,
-            statement: "select 7".into(),
-            times: Some(1),
-            what,
-        });
+        simulator.world.faults.push(fault_on("select 7", what));
         let before = simulator.world.clock;
         assert_eq!(simulator.execute("S1", "SELECT   7").lines(), ["7"]);
         assert!((ms..ms + 1000).contains(&(simulator.world.clock - before)));
     }
     simulator.world.faults.push(fault(StatementFaultKind::DropAfter));
     assert!(simulator.execute("S2", FAILOVER).answers.contains(&SqlResponsePart::Disconnect));
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
     simulator.world.faults.push(StatementFault { instance: None, ..fault(StatementFaultKind::DropBefore) });
     assert!(simulator.execute("S1", FAILOVER).answers.contains(&SqlResponsePart::Disconnect));
     assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
-    simulator.world.faults.push(StatementFault {
-        statement: "select 8".into(),
-        instance: None,
-        ..fault(StatementFaultKind::Hang)
-    });
+    simulator.world.faults.push(fault_on("select 8", StatementFaultKind::Hang));
     let silent = simulator.execute("S3", "SELECT 8");
     assert!(silent.unfinished && silent.answers.is_empty());
 }
@@ -110,7 +98,7 @@ fn failover_over_broken_link_loses_no_acknowledged_commit() {
     assert!(simulator.execute("S2", FAILOVER).succeeded());
     simulator.world.restore_link("S1", "S2");
     assert!(!simulator.execute("S1", "INSERT db1.dbo.t VALUES (1)").succeeded(), "S1 is being demoted");
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
 }
 
 #[test]
@@ -133,12 +121,10 @@ fn replica_that_missed_two_failovers_catches_up_with_current_primary() {
     simulator.alive.insert("S2".into(), InstanceProcessState::Hung);
     let manual = "ALTER AVAILABILITY GROUP ag1 MODIFY REPLICA ON N'S3' WITH (AVAILABILITY_MODE = SYNCHRONOUS_COMMIT)";
     assert!(simulator.execute("S1", manual).succeeded());
-    wait_until(&mut simulator, "S3 is synchronized", |simulator| {
-        database_states(simulator, "S3") == ["db1 2 0 - 0", "db2 2 0 - 0"]
-    });
+    wait_for_databases(&mut simulator, "S3", ["db1 2 0 - 0", "db2 2 0 - 0"]);
     for target in ["S3", "S1"] {
         wait_until(&mut simulator, "the failover begins", |simulator| simulator.execute(target, FAILOVER).succeeded());
-        wait_until(&mut simulator, "the target is primary", |simulator| role(simulator, target) == "PRIMARY ONLINE");
+        wait_for_primary(&mut simulator, target);
     }
     simulator.alive.insert("S2".into(), InstanceProcessState::Running);
     simulator.advance(2000);

@@ -1,26 +1,8 @@
 //! Availability group roles, data movement and data loss.
 
-use super::{database_states, role, three_replicas, wait_until, wsfc};
+use super::{database_states, role, three_replicas, wait_for_databases, wait_for_primary, wsfc};
 use baton_sqlserver::world::group::AvailabilityGroupClusterType;
 use baton_sqlserver::world::{SimulationState, SqlServerBehaviorAssumptions};
-
-#[test]
-fn system_views_on_secondary_show_only_its_own_replica_state() {
-    let mut simulator = wsfc();
-    let count = |simulator: &mut baton_sqlserver::control::in_process::InProcessSqlServerSimulator,
-                 instance: &str,
-                 view: &str| {
-        simulator.execute(instance, &format!("SELECT COUNT(*) FROM sys.{view}")).lines().join(",")
-    };
-    assert_eq!(count(&mut simulator, "S1", "dm_hadr_availability_replica_states"), "3");
-    assert_eq!(count(&mut simulator, "S1", "dm_hadr_database_replica_states"), "6");
-    assert_eq!(count(&mut simulator, "S2", "dm_hadr_availability_replica_states"), "1");
-    assert_eq!(count(&mut simulator, "S2", "dm_hadr_database_replica_states"), "2");
-    assert_eq!(count(&mut simulator, "S2", "availability_replicas"), "3");
-    assert_eq!(database_states(&mut simulator, "S2"), ["db1 2 0 - 0", "db2 2 0 - 0"]);
-    assert_eq!(database_states(&mut simulator, "S3"), ["db1 1 0 - 0", "db2 1 0 - 0"]);
-    assert_eq!(role(&mut simulator, "S1"), "PRIMARY ONLINE");
-}
 
 #[test]
 fn cluster_type_column_uses_same_codes_as_microsoft_smo_library() {
@@ -61,11 +43,9 @@ fn planned_failover_swaps_roles_and_resumes_replication() {
     assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP [ag1] FAILOVER").succeeded());
     assert_eq!(simulator.execute("S2", "alter availability group ag1 failover;").errors(), [41113]);
     assert_eq!(role(&mut simulator, "S2"), "RESOLVING PENDING_FAILOVER");
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
     assert!(simulator.run("S1", db_session, "SELECT 1").unfinished, "the session in db1 was cut");
-    wait_until(&mut simulator, "S1 is synchronized", |simulator| {
-        database_states(simulator, "S1") == ["db1 2 0 - 0", "db2 2 0 - 0"]
-    });
+    wait_for_databases(&mut simulator, "S1", ["db1 2 0 - 0", "db2 2 0 - 0"]);
     assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
     assert_eq!(simulator.execute("S2", "SELECT id FROM db1.dbo.t ORDER BY id DESC").lines(), ["2", "1"]);
     assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP [ag1] FAILOVER").errors(), [41122]);
@@ -87,21 +67,15 @@ fn forced_failover_loses_unreplicated_rows_and_suspends_secondaries() {
     assert_eq!(role(&mut simulator, "S2"), "SECONDARY ONLINE");
     assert_eq!(database_states(&mut simulator, "S2"), ["db1 0 0 - 0", "db2 0 0 - 0"]);
     assert!(simulator.execute("S3", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut simulator, "S3 is primary", |simulator| role(simulator, "S3") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S3");
     assert_eq!(simulator.execute("S3", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
-    wait_until(&mut simulator, "S2 is suspended", |simulator| {
-        database_states(simulator, "S2") == ["db1 0 1 1 0", "db2 0 1 1 0"]
-    });
+    wait_for_databases(&mut simulator, "S2", ["db1 0 1 1 0", "db2 0 1 1 0"]);
     assert_eq!(simulator.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1", "2"]);
     assert!(simulator.execute("S2", "ALTER DATABASE db1 SET HADR RESUME").succeeded());
-    wait_until(&mut simulator, "db1 on S2 is synchronizing", |simulator| {
-        database_states(simulator, "S2") == ["db1 1 0 - 0", "db2 0 1 1 0"]
-    });
+    wait_for_databases(&mut simulator, "S2", ["db1 1 0 - 0", "db2 0 1 1 0"]);
     assert_eq!(simulator.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
     simulator.start("S1");
-    wait_until(&mut simulator, "S1 is back", |simulator| {
-        database_states(simulator, "S1") == ["db1 0 1 1 0", "db2 0 1 1 0"]
-    });
+    wait_for_databases(&mut simulator, "S1", ["db1 0 1 1 0", "db2 0 1 1 0"]);
     assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
 }
 
@@ -109,11 +83,9 @@ fn forced_failover_loses_unreplicated_rows_and_suspends_secondaries() {
 fn primary_crash_triggers_automatic_failover() {
     let mut simulator = wsfc();
     simulator.kill("S1");
-    wait_until(&mut simulator, "S2 takes over", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
     simulator.start("S1");
-    wait_until(&mut simulator, "S1 is synchronized", |simulator| {
-        database_states(simulator, "S1") == ["db1 2 0 - 0", "db2 2 0 - 0"]
-    });
+    wait_for_databases(&mut simulator, "S1", ["db1 2 0 - 0", "db2 2 0 - 0"]);
 }
 
 #[test]
@@ -129,9 +101,7 @@ fn partitioned_sync_replica_blocks_commits_until_session_timeout() {
     assert_eq!(simulator.execute("S1", ready).lines(), ["0"]);
     assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [41142]);
     simulator.world.restore_link("S1", "S2");
-    wait_until(&mut simulator, "S2 has caught up", |simulator| {
-        database_states(simulator, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]
-    });
+    wait_for_databases(&mut simulator, "S2", ["db1 2 0 - 0", "db2 2 0 - 0"]);
     assert_eq!(simulator.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
 }
 
@@ -144,15 +114,11 @@ fn forced_failover_without_cluster_manager_works_after_primary_goes_offline() {
     assert_eq!(role(&mut simulator, "S1"), "RESOLVING OFFLINE");
     assert_eq!(simulator.execute("S1", "USE db1").errors(), [983]);
     assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
     assert!(simulator.execute("S1", "ALTER AVAILABILITY GROUP ag1 SET (ROLE = SECONDARY)").succeeded());
-    wait_until(&mut simulator, "S1 is suspended", |simulator| {
-        database_states(simulator, "S1") == ["db1 0 1 1 0", "db2 0 1 1 0"]
-    });
+    wait_for_databases(&mut simulator, "S1", ["db1 0 1 1 0", "db2 0 1 1 0"]);
     assert!(simulator.execute("S1", "ALTER DATABASE db1 SET HADR RESUME").succeeded());
-    wait_until(&mut simulator, "S1's db1 is synchronized", |simulator| {
-        database_states(simulator, "S1") == ["db1 2 0 - 0", "db2 0 1 1 0"]
-    });
+    wait_for_databases(&mut simulator, "S1", ["db1 2 0 - 0", "db2 0 1 1 0"]);
 }
 
 #[test]
@@ -165,32 +131,20 @@ fn secondary_restarted_while_primary_is_down_needs_forced_failover() {
     assert_eq!(role(&mut simulator, "S2"), "SECONDARY ONLINE");
     assert_eq!(database_states(&mut simulator, "S2"), ["db1 0 0 - 3", "db2 0 0 - 3"]);
     assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
-    wait_until(&mut simulator, "its databases are open", |simulator| {
-        database_states(simulator, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]
-    });
+    wait_for_primary(&mut simulator, "S2");
+    wait_for_databases(&mut simulator, "S2", ["db1 2 0 - 0", "db2 2 0 - 0"]);
 }
 
 #[test]
 fn forced_failover_causes_split_brain_unless_old_primary_is_demoted() {
     let mut simulator = three_replicas(AvailabilityGroupClusterType::None, SqlServerBehaviorAssumptions::default());
     assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
     assert_eq!(role(&mut simulator, "S1"), "PRIMARY ONLINE");
     let mut simulator = three_replicas(AvailabilityGroupClusterType::None, SqlServerBehaviorAssumptions::opposite());
     assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
     assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
-}
-
-#[test]
-fn manual_failover_under_pacemaker_requires_session_option_external_cluster() {
-    for doubts in [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()] {
-        let mut simulator = three_replicas(AvailabilityGroupClusterType::External, doubts);
-        assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [47104]);
-        assert!(simulator.execute("S2", FAILOVER_BYPASSING_PACEMAKER).succeeded());
-        wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
-    }
 }
 
 const FAILOVER_BYPASSING_PACEMAKER: &str =
@@ -201,12 +155,10 @@ fn pacemaker_reverts_failover_made_outside_its_control() {
     let mut simulator = three_replicas(AvailabilityGroupClusterType::External, SqlServerBehaviorAssumptions::default());
     simulator.world.manage("ag1");
     assert!(simulator.execute("S2", FAILOVER_BYPASSING_PACEMAKER).succeeded());
-    wait_until(&mut simulator, "S2 is promoted and then demoted", |simulator| {
-        role(simulator, "S1") == "PRIMARY ONLINE"
-    });
+    wait_for_primary(&mut simulator, "S1");
     assert_eq!(role(&mut simulator, "S2"), "SECONDARY ONLINE");
     simulator.world.move_primary("ag1", "S2");
-    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S2");
     simulator.advance(2000);
     assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
     assert_eq!(role(&mut simulator, "S2"), "PRIMARY ONLINE");
@@ -230,7 +182,7 @@ fn quorum_loss_demotes_primary_and_blocks_forced_failover() {
         );
         assert_eq!(simulator.execute("S1", "USE db1").errors(), [read]);
         simulator.world.cluster.as_mut().expect("a cluster").lost = false;
-        wait_until(&mut simulator, "S1 is primary again", |simulator| role(simulator, "S1") == "PRIMARY ONLINE");
+        wait_for_primary(&mut simulator, "S1");
     }
 }
 
@@ -241,7 +193,7 @@ fn config_changes_are_rejected_immediately_after_quorum_loss() {
     simulator.world.cluster.as_mut().expect("a cluster").lost = true;
     assert_eq!(simulator.execute("S1", sql).errors(), [41140]);
     simulator.world.cluster.as_mut().expect("a cluster").lost = false;
-    wait_until(&mut simulator, "S1 is primary", |simulator| role(simulator, "S1") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S1");
     assert!(simulator.execute("S1", sql).succeeded());
 }
 
@@ -250,11 +202,9 @@ fn old_primary_keeps_role_when_failover_target_crashes() {
     let mut simulator = wsfc();
     assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").succeeded());
     simulator.kill("S2");
-    wait_until(&mut simulator, "S1 is primary again", |simulator| role(simulator, "S1") == "PRIMARY ONLINE");
+    wait_for_primary(&mut simulator, "S1");
     simulator.start("S2");
-    wait_until(&mut simulator, "S2 follows", |simulator| {
-        database_states(simulator, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]
-    });
+    wait_for_databases(&mut simulator, "S2", ["db1 2 0 - 0", "db2 2 0 - 0"]);
     assert_eq!(role(&mut simulator, "S2"), "SECONDARY ONLINE");
 }
 

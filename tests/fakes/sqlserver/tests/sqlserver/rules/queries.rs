@@ -62,48 +62,31 @@ fn invalid_statements_return_sql_server_error_numbers() {
 #[test]
 fn sql_batches_support_variables_conditionals_and_subqueries() {
     let mut simulator = wsfc();
-    let answer = |simulator: &mut baton_sqlserver::control::in_process::InProcessSqlServerSimulator, text: &str| {
-        simulator.execute("S1", text).lines()
-    };
-    assert_eq!(
-        answer(
-            &mut simulator,
-            "DECLARE @n int = 3, @s nvarchar(50) = N'n'; IF @n > 2 BEGIN SET @s = @s + CAST(@n AS nvarchar(5)); SET @n = @n - 1 END SELECT @s, @n"
+    for (text, expected) in [
+        (
+            "DECLARE @n int = 3, @s nvarchar(50) = N'n'; IF @n > 2 BEGIN SET @s = @s + CAST(@n AS nvarchar(5)); SET @n = @n - 1 END SELECT @s, @n",
+            ["n3 2"].as_slice(),
         ),
-        ["n3 2"]
-    );
-    assert_eq!(
-        answer(&mut simulator, "EXEC sp_executesql N'SELECT @a + @b AS c', N'@a int, @b int', @a = 4, @b = 5"),
-        ["9"]
-    );
-    assert_eq!(
-        answer(
-            &mut simulator,
-            "SELECT TOP (2) name FROM (SELECT name, database_id FROM sys.databases) x ORDER BY database_id DESC"
+        ("EXEC sp_executesql N'SELECT @a + @b AS c', N'@a int, @b int', @a = 4, @b = 5", &["9"]),
+        (
+            "SELECT TOP (2) name FROM (SELECT name, database_id FROM sys.databases) x ORDER BY database_id DESC",
+            &["db2", "db1"],
         ),
-        ["db2", "db1"]
-    );
-    assert_eq!(
-        answer(
-            &mut simulator,
-            "SELECT availability_mode, COUNT(*) FROM sys.availability_replicas GROUP BY availability_mode HAVING COUNT(*) > 1"
+        (
+            "SELECT availability_mode, COUNT(*) FROM sys.availability_replicas GROUP BY availability_mode HAVING COUNT(*) > 1",
+            &["1 2"],
         ),
-        ["1 2"]
-    );
-    assert_eq!(
-        answer(
-            &mut simulator,
-            "SELECT r.replica_server_name FROM sys.availability_replicas r WHERE NOT EXISTS (SELECT 1 FROM sys.availability_replicas o WHERE o.replica_server_name > r.replica_server_name)"
+        (
+            "SELECT r.replica_server_name FROM sys.availability_replicas r WHERE NOT EXISTS (SELECT 1 FROM sys.availability_replicas o WHERE o.replica_server_name > r.replica_server_name)",
+            &["S3"],
         ),
-        ["S3"]
-    );
-    assert_eq!(
-        answer(
-            &mut simulator,
-            "SELECT @@SERVERNAME, @@TRANCOUNT, SERVERPROPERTY('IsHadrEnabled'), IS_SRVROLEMEMBER('sysadmin'), sys.fn_hadr_is_primary_replica(N'db1'), DB_NAME()"
+        (
+            "SELECT @@SERVERNAME, @@TRANCOUNT, SERVERPROPERTY('IsHadrEnabled'), IS_SRVROLEMEMBER('sysadmin'), sys.fn_hadr_is_primary_replica(N'db1'), DB_NAME()",
+            &["S1 0 1 1 1 master"],
         ),
-        ["S1 0 1 1 1 master"]
-    );
+    ] {
+        assert_eq!(simulator.execute("S1", text).lines(), expected, "{text}");
+    }
 }
 
 #[test]
