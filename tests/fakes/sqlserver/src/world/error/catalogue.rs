@@ -167,11 +167,6 @@ pub(super) const CATALOGUE: &[(i32, u8, &str)] = &[
     (3902, 16, r#"The COMMIT TRANSACTION request has no corresponding BEGIN TRANSACTION."#),
     (3903, 16, r#"The ROLLBACK TRANSACTION request has no corresponding BEGIN TRANSACTION."#),
     (3906, 16, r#"Failed to update database "%s" because the database is read-only."#),
-    (
-        4014,
-        20,
-        r#"A fatal error occurred while reading the input stream from the network. The session will be terminated (input error: %s, output error: 0)."#,
-    ),
     (4060, 11, r#"Cannot open database "%s" requested by the login. The login failed."#),
     (4104, 16, r#"The multi-part identifier "%s" could not be bound."#),
     (
