@@ -6,20 +6,19 @@ use std::{
     net::Ipv4Addr,
     net::TcpStream,
     process::Stdio,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, Mutex, atomic::AtomicBool},
 };
 
 use baton_platform::identity::OperatorRole;
 use baton_system_tests::{
     TestInstallation, eventually,
     procedure::{HOSTS, gate, write},
-    receivers::{ReceivedMessages, webhook_server},
+    receivers::webhook_server,
     search::find_encoding,
     seed::seed,
     world::in_background,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
-use serde_json::Value;
 
 const NAMES: [&str; 5] = ["db_password", "api_token", "PGPASSWORD", "client_secret", "pwd"];
 /// The places where a password belongs, in the arguments of a command. `@` stands for it.
@@ -120,7 +119,7 @@ fn get(address: &str, path: &str) -> String {
     response
 }
 
-fn read_console(world: &TestInstallation, run: &str, name: &str, role: OperatorRole, input: &str) -> String {
+fn read_console(world: &TestInstallation, name: &str, role: OperatorRole, input: &str) -> String {
     let mut command = world.cluster.command(&["web", "--no-open"]);
     command.env("BATON_IDENTITY", world.cluster.operator(name, role).unwrap());
     let (mut console, mut url) = (command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap(), String::new());
@@ -135,11 +134,11 @@ fn read_console(world: &TestInstallation, run: &str, name: &str, role: OperatorR
         &plan,
         "runs",
         "hosts",
-        &format!("run/{run}"),
-        &format!("run/{run}/report"),
-        &format!("run/{run}/output?step=2&host=app1"),
+        "run/shop-1",
+        "run/shop-1/report",
+        "run/shop-1/output?step=2&host=app1",
     ];
-    let documents = ["api/status", "api/groups/shop", &format!("api/runs/{run}")];
+    let documents = ["api/status", "api/groups/shop", "api/runs/shop-1"];
     let responses: Vec<String> =
         pages.iter().chain(&documents).map(|path| get(address, &format!("{base}{path}"))).collect();
     console.kill().unwrap();
@@ -148,7 +147,7 @@ fn read_console(world: &TestInstallation, run: &str, name: &str, role: OperatorR
     responses.concat()
 }
 
-fn read_commands(world: &TestInstallation, run: &str, name: &str, role: OperatorRole, input: &str) -> String {
+fn read_commands(world: &TestInstallation, name: &str, role: OperatorRole, input: &str) -> String {
     let report = world.path(&format!("{name}.html")).display().to_string();
     let mut text = String::new();
     for line in [
@@ -156,14 +155,14 @@ fn read_commands(world: &TestInstallation, run: &str, name: &str, role: Operator
         "status shop",
         "runs",
         "hosts",
-        &format!("show {run}"),
-        &format!("watch {run}"),
-        &format!("output {run} 1 app1"),
-        &format!("output {run} 2 app1"),
+        "show shop-1",
+        "watch shop-1",
+        "output shop-1 1 app1",
+        "output shop-1 2 app1",
         "audit export",
         "notifications",
         &format!("plan shop work -i {input}"),
-        &format!("report {run} --to {report}"),
+        &format!("report shop-1 --to {report}"),
     ] {
         for format in ["table", "json"] {
             let output = world.baton_as(name, role, &Vec::from_iter(line.split(' ').chain(["-o", format])));
@@ -174,12 +173,20 @@ fn read_commands(world: &TestInstallation, run: &str, name: &str, role: Operator
     text + &std::fs::read_to_string(report).unwrap()
 }
 
-fn check_planted_passwords(world: &TestInstallation, received: &ReceivedMessages<Value>) {
-    let seed = seed();
+#[test]
+fn planted_passwords_are_hidden_from_viewers_and_operators() {
+    let (world, seed) = (TestInstallation::start(&HOSTS), seed());
     println!("BATON_SEED={seed}");
-    let group = PlantedGroup::write(world, seed);
+    let group = PlantedGroup::write(&world, seed);
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let port = webhook_server(Ipv4Addr::LOCALHOST, received.clone(), Arc::new(AtomicBool::new(true)));
+    world.write(
+        "notices.yaml",
+        &format!("notices: test\nchannels: {{ all: {{ webhook: 'http://127.0.0.1:{port}/', from: info }} }}\n"),
+    );
     let check = world.baton(&["check", &world.path("shop.yaml").display().to_string()]);
     assert_eq!(check.stderr.matches("BTN-0029").count(), group.passwords.len() - 1, "all but the typed one: {check:?}");
+    world.apply("notices");
     world.apply("shop");
     let started =
         world.baton_as("otto", OperatorRole::Operator, &["run", "shop", "work", "--yes", "-i", &group.typed_input]);
@@ -191,17 +198,17 @@ fn check_planted_passwords(world: &TestInstallation, received: &ReceivedMessages
     });
     group.assert_hidden("a notification", &notifications);
 
-    let of_admin = read_commands(world, "shop-1", "adam", OperatorRole::Admin, &group.typed_input);
+    let of_admin = read_commands(&world, "adam", OperatorRole::Admin, &group.typed_input);
     assert!(group.passwords.iter().all(|password| of_admin.contains(password)), "{of_admin}");
     for (name, role) in [("vera", OperatorRole::Viewer), ("otto", OperatorRole::Operator)] {
-        group.assert_hidden(name, &read_commands(world, "shop-1", name, role, &group.typed_input));
-        group.assert_hidden(name, &read_console(world, "shop-1", name, role, &group.typed_input));
+        group.assert_hidden(name, &read_commands(&world, name, role, &group.typed_input));
+        group.assert_hidden(name, &read_console(&world, name, role, &group.typed_input));
     }
 
     // The run still holds the passwords after they have been removed from the files.
     assert_eq!(world.baton(&["abort", "shop-1", "-r", "done"]).code, 0);
     world.wait_for_end("shop-1", "aborted");
-    baton_system_tests::procedure::define(world, &[("work", "runbook: work\nsteps:\n  - confirm: Done?\n")]);
+    baton_system_tests::procedure::define(&world, &[("work", "runbook: work\nsteps:\n  - confirm: Done?\n")]);
     let shown = world.baton_as("vera", OperatorRole::Viewer, &["show", "shop-1", "-o", "json"]).stdout;
     assert!(shown.contains("[hidden]"), "{shown}");
     group.assert_hidden("an earlier run", &shown);
@@ -209,22 +216,15 @@ fn check_planted_passwords(world: &TestInstallation, received: &ReceivedMessages
 
 const TOKEN: &str = "q7Zr2mXw9KpL4vBn8TcY6hJd3GsF5aEu1NiO0xRb";
 
-const KEY: [&str; 2] = ["MIIEvQIBADANBg", "kqhkiG9w0BAQEF"];
-
-/// Applies a runbook that waits at a gate and then fails. Both the command line and the last line of output are long
-/// enough to be cut within a token.
-fn define_long_command(world: &TestInstallation) {
-    let arguments = format!("'${{vars.private_key}}'{}", ", '${vars.api_token}'".repeat(12));
-    let runbook = format!(
-        "runbook: work\ninputs: {{ note: {{ default: x }} }}\nsteps:\n  - {}  \
-         - {{ on: app, exec.run: {{ argv: [/bin/sh, -c, 'echo \"$0\" $*; exit 1', {arguments}] }} }}\n",
-        gate("app", "first")
-    );
-    write(world, "", &[("work", &runbook)]);
-
-    let variables = format!("vars: {{ api_token: {TOKEN}, private_key: {:?},", KEY.join("\n"));
-    world.write("shop.yaml", &world.read("shop.yaml").replace("vars: {", &variables));
+/// Applies a group with more variables, and a runbook `work` that has the input `note`.
+fn define_with_variables(world: &TestInstallation, variables: &str, steps: &str) {
+    write(world, "", &[("work", &format!("runbook: work\ninputs: {{ note: {{ default: x }} }}\nsteps:\n{steps}"))]);
+    world.write("shop.yaml", &world.read("shop.yaml").replace("vars: {", &format!("vars: {{ {variables},")));
     world.apply("shop");
+}
+
+fn failing_step(script: &str, arguments: &str) -> String {
+    format!("  - {{ on: app, exec.run: {{ argv: [/bin/sh, -c, '{script}; exit 1', {arguments}] }} }}\n")
 }
 
 #[track_caller]
@@ -235,11 +235,13 @@ fn assert_no_part_shown(password: &str, text: &str) {
     assert!(text.contains("[hidden]"), "{text}");
 }
 
-/// Passwords must be hidden in shortened and joined text too, and as soon as the access file lowers a role.
-fn check_parts_are_hidden_from_former_admin(world: &TestInstallation, received: &ReceivedMessages<Value>) {
-    define_long_command(world);
-    let run = world.start_run(&["run", "shop", "work"]);
-    let mut watch = world.cluster.command(&["watch", &run, "-o", "json"]);
+#[test]
+fn password_is_hidden_once_access_file_lowers_role() {
+    let world = TestInstallation::start(&HOSTS);
+    let steps = format!("  - {}{}", gate("app", "first"), failing_step("echo $0", "'${vars.api_token}'"));
+    define_with_variables(&world, &format!("api_token: {TOKEN}"), &steps);
+    assert_eq!(world.baton(&["run", "shop", "work", "--yes", "--detach"]).code, 0);
+    let mut watch = world.cluster.command(&["watch", "shop-1", "-o", "json"]);
     watch.env("BATON_IDENTITY", world.cluster.operator("former", OperatorRole::Admin).unwrap());
     let mut watch = in_background(watch, &world.path("watched"));
     eventually("the first update", || if world.lines("watched") > 0 { Ok(()) } else { Err(String::new()) });
@@ -248,32 +250,41 @@ fn check_parts_are_hidden_from_former_admin(world: &TestInstallation, received: 
     world.apply("access");
     world.release("first");
     assert_eq!(watch.wait().unwrap().code(), Some(3));
+
     let watched = world.read("watched");
     assert_no_part_shown(TOKEN, watched.lines().rfind(|line| line.starts_with('{')).unwrap());
-
-    let notifications = eventually("the notification of the halt", || {
-        let all = Vec::from_iter(received.lock().unwrap().iter().map(Value::to_string));
-        let has_halt = all.iter().any(|text| text.contains(&run) && text.contains("/bin/sh -c"));
-        if has_halt { Ok(all.concat()) } else { Err(all.concat()) }
-    });
-    let commands = read_commands(world, &run, "former", OperatorRole::Admin, "note=x");
-    let console = read_console(world, &run, "vera", OperatorRole::Viewer, "note=x");
-    for text in [notifications, commands, console] {
-        [TOKEN, KEY[0], KEY[1]].iter().for_each(|password| assert_no_part_shown(password, &text));
-    }
+    assert_no_part_shown(TOKEN, &read_commands(&world, "former", OperatorRole::Admin, "note=x"));
 }
 
-#[test]
-fn planted_passwords_are_hidden_from_viewers_and_operators() {
-    let world = TestInstallation::start(&HOSTS);
-    let received = ReceivedMessages::default();
-    let port = webhook_server(Ipv4Addr::LOCALHOST, received.clone(), Arc::new(AtomicBool::new(true)));
-    world.write(
-        "notices.yaml",
-        &format!("notices: test\nchannels: {{ all: {{ webhook: 'http://127.0.0.1:{port}/', from: info }} }}\n"),
-    );
-    world.apply("notices");
+mod long {
+    use super::*;
 
-    check_planted_passwords(&world, &received);
-    check_parts_are_hidden_from_former_admin(&world, &received);
+    #[test]
+    fn password_is_hidden_in_shortened_and_joined_text() {
+        let world = TestInstallation::start(&HOSTS);
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let port = webhook_server(Ipv4Addr::LOCALHOST, received.clone(), Arc::new(AtomicBool::new(true)));
+        let channel = format!("webhook: 'http://127.0.0.1:{port}/', from: info");
+        world.write("notices.yaml", &format!("notices: test\nchannels: {{ all: {{ {channel} }} }}\n"));
+        world.apply("notices");
+
+        // Both the command line and the last line of output are cut within a token.
+        let key = ["MIIEvQIBADANBg", "kqhkiG9w0BAQEF"];
+        let variables = format!("api_token: {TOKEN}, private_key: {:?}", key.join("\n"));
+        let arguments = format!("'${{vars.private_key}}'{}", ", '${vars.api_token}'".repeat(12));
+        let steps = format!("  - confirm: Go?\n{}", failing_step("echo \"$0\" $*", &arguments));
+        define_with_variables(&world, &variables, &steps);
+        assert_eq!(world.baton(&["run", "shop", "work", "--yes"]).code, 3);
+        assert_eq!(world.baton(&["confirm", "shop-1", "--watch"]).code, 3);
+
+        let notifications = eventually("the notification of the halt", || {
+            let text = serde_json::to_string(&*received.lock().unwrap()).unwrap();
+            if text.contains("/bin/sh -c") { Ok(text) } else { Err(text) }
+        });
+        let commands = read_commands(&world, "vera", OperatorRole::Viewer, "note=x");
+        let console = read_console(&world, "vera", OperatorRole::Viewer, "note=x");
+        for text in [notifications, commands, console] {
+            [TOKEN, key[0], key[1]].iter().for_each(|password| assert_no_part_shown(password, &text));
+        }
+    }
 }
