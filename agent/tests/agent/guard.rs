@@ -467,7 +467,7 @@ async fn agent_restarts_do_not_extend_wait_for_first_lease_renewal() {
     drop(peer);
     let unresponsive = env.coordinator("c2").await;
 
-    for round in 2..8 {
+    for round in (2..40).take_while(|_| daemon.is_running()) {
         env.start(&[&unresponsive]);
         until("its start", || env.log().matches("agent started").count() == round).await;
         // A newly started agent waits a limited time for its first lease renewal. Kill each agent process before that
