@@ -256,6 +256,18 @@ mod long {
     }
 
     position_tests! {
+        switchover_survives_loss_at_step_0: SELF_HEALING, Position::Step(0);
+        switchover_survives_loss_at_step_1: SELF_HEALING, Position::Step(1);
+        switchover_survives_loss_at_step_2: SELF_HEALING, Position::Step(2);
+        switchover_survives_loss_at_step_3: SELF_HEALING, Position::Step(3);
+        switchover_survives_loss_at_step_4: SELF_HEALING, Position::Step(4);
+        switchover_survives_loss_at_step_5: SELF_HEALING, Position::Step(5);
+        switchover_survives_loss_at_step_6: SELF_HEALING, Position::Step(6);
+        switchover_survives_loss_at_step_7: SELF_HEALING, Position::Step(7);
+        switchover_survives_loss_at_step_8: SELF_HEALING, Position::Step(8);
+        switchover_survives_loss_at_step_9: SELF_HEALING, Position::Step(9);
+        switchover_survives_loss_at_step_10: SELF_HEALING, Position::Step(10);
+        switchover_survives_loss_at_step_11: SELF_HEALING, Position::Step(11);
         pair_survives_loss_before_transfer: PAIR, Position::Transfer;
         pair_survives_loss_after_transfer: PAIR, Position::AfterTransfer;
         site_move_survives_loss_before_transfer: SITE_MOVE, Position::Transfer;
@@ -266,49 +278,15 @@ mod long {
         classic_switchover_needs_one_command_before_last_step: CLASSIC, Position::Step(11);
     }
 
-    fn interrupt_each_step(scenario: Scenario) {
-        let mut index = 0;
+    fn interrupt_from(scenario: Scenario, mut index: usize) {
         while scenario.lose_either_host_at(Position::Step(index)) {
             index += 1;
         }
     }
 
-    /// Brings the lost host back, and makes the first server the primary again.
-    fn restore_group(group: &mut HealingGroup) -> Result<()> {
-        group.end_faults()?;
-        if group.wait_until_healthy()? != OLD {
-            group.wait_for_automatic_failover_forecast()?;
-            let _release = TcpListener::bind((network::address(OUTSIDE), RELEASE_PORT))?;
-            group.run("switchover", &["--to", MEMBERS[OLD]])?;
-        }
-
-        ensure!(group.wait_until_healthy()? == OLD, "the role has not returned");
-        group.wait_for_automatic_failover_forecast()
-    }
-
-    /// A self-healing group repairs itself after each loss, so all steps share an installation.
-    fn lose_host_at_each_step(lost: usize) {
-        let mut options = SELF_HEALING.options();
-        options.overrides += "\nautomatic: { cooldown: 1s, repairs: { rejoin: { rate_limit: none } } }";
-        with_group(&options, |group| {
-            let mut index = 0;
-            while SELF_HEALING.interrupt(group, Position::Step(index), lost).with_context(|| format!("step {index}"))? {
-                restore_group(group).with_context(|| format!("after step {index}"))?;
-                index += 1;
-            }
-            ensure!(index >= 12, "the switchover has only {index} steps");
-            Ok(())
-        });
-    }
-
     #[test]
-    fn switchover_survives_loss_of_old_primary_at_each_step() {
-        lose_host_at_each_step(OLD);
-    }
-
-    #[test]
-    fn switchover_survives_loss_of_target_at_each_step() {
-        lose_host_at_each_step(TARGET);
+    fn switchover_survives_loss_at_later_steps() {
+        interrupt_from(SELF_HEALING, 12);
     }
 
     #[test]
@@ -316,7 +294,7 @@ mod long {
     fn other_moves_survive_loss_at_each_step() {
         std::thread::scope(|scope| {
             for scenario in [PAIR, SITE_MOVE, MANUAL_SITE_MOVE, CLASSIC] {
-                scope.spawn(move || interrupt_each_step(scenario));
+                scope.spawn(move || interrupt_from(scenario, 0));
             }
         });
     }
