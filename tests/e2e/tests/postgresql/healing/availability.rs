@@ -124,6 +124,7 @@ mod long {
     }
 
     fn check_first_file_with_wrong_port(group: &HealingGroup) -> Result<()> {
+        let correct = fs::read_to_string(group.group_file.path())?;
         group.group_file.merge("{ vars: { port: 5433 }, lease: { lasts: 15s, stop_within: 2s } }")?;
         let path = group.group_file.path().display().to_string();
         for option in ["--dry-run", "--reason=test"] {
@@ -135,6 +136,7 @@ mod long {
 
         thread::sleep(REACTION_TIME);
         group.wait_for_writer()?;
+        group.group_file.write(&correct)?;
         group.reconfigure("vars: { port: 5432 }")
     }
 
