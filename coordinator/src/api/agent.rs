@@ -25,7 +25,10 @@ use crate::{
     leases::renewal::LeaseRenewalManager,
     peers::reachability::{certificate_expiry, parse_identity_error},
     proposer::{ProposalError, RaftProposer},
-    state::{definitions::group_of, replica::StateReplica},
+    state::{
+        definitions::{group_of, passwords},
+        replica::StateReplica,
+    },
 };
 
 /// An agent counts as disconnected after missing this many heartbeats. A network partition does not close the
@@ -436,14 +439,16 @@ async fn record_interventions(
     context: &Arc<AgentApiContext>,
     host: &HostName,
     session: SessionId,
-    interventions: Vec<AgentIntervention>,
+    mut interventions: Vec<AgentIntervention>,
 ) {
     let Some(number) = interventions.iter().map(|intervention| intervention.number).max() else { return };
     if !context.log.leadership().borrow().ready {
         return;
     }
     let Ok(permit) = context.permits.acquire(host).await else { return };
-    for intervention in &interventions {
+    for intervention in &mut interventions {
+        let files = context.log.with(|replica| Some(replica.state.groups.get(&intervention.group)?.definition.clone()));
+        files.iter().for_each(|files| passwords(files).mask().mask_text(&mut intervention.what));
         tracing::warn!(%host, group = %intervention.group, failed = intervention.failed, "{}", intervention.what);
     }
     let (context, host) = (context.clone(), host.clone());

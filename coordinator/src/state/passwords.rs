@@ -1,4 +1,6 @@
 //! Collects the passwords in the stored files and plans, so that they can be masked in whatever leaves the coordinator.
+//!
+//! Text that outlives a revision of the files is masked before it is stored. Its passwords may have become secrets since.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use baton_engine::command::{DefinitionSource, RaisedAlert};
+use baton_engine::command::DefinitionSource;
 use baton_log::{RaftNode, RaftOptions, StorageOptions};
 use baton_model::{notifications::NotificationSeverity, time::Moment};
 
@@ -95,4 +95,55 @@ async fn leader_without_quorum_does_not_resend_delivered_notification() {
 fn pause_between_alert_scans_grows_with_scan_time_up_to_limit() {
     let paused = [10, 300, 2_100].map(|took| scan_delay(Duration::from_millis(took)).as_millis());
     assert_eq!(paused, [2_000, 3_000, 5_000]);
+}
+mod slow {
+
+    use baton_status::alert::AlertSeverity;
+
+    use super::*;
+    use crate::fixtures::{UNFENCED, stored};
+
+    struct FailedProbe;
+
+    #[async_trait]
+    impl AlertSource for FailedProbe {
+        async fn alerts(&self) -> Vec<Alert> {
+            vec![Alert {
+                key: "shop/serving/db".to_owned(),
+                grade: AlertSeverity::Critical,
+                group: "shop".parse().ok(),
+                since: Some(Moment(1)),
+                says: "db has failed with Zprx7tq4".to_owned(),
+                command: None,
+            }]
+        }
+
+        async fn unverified_keys(&self) -> BTreeSet<String> {
+            BTreeSet::new()
+        }
+    }
+
+    /// The end of an alert is sent with its stored text, perhaps after the password has left the files.
+    #[tokio::test]
+    async fn alert_is_stored_without_passwords() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let notifier = notifier(directory.path()).await;
+        let file =
+            apply_config(&notifier, "notices: shop\nchannels: { page: { webhook: https://a.example/ } }\n").await;
+        let text = format!("{}vars: {{ db_password: Zprx7tq4 }}\n", UNFENCED.replace("mode: on", "mode: observe"));
+        let (group, state) = stored(&text, "runbook: failover\nkind: forced\nsteps:\n  - role.transfer: {}\n");
+        let definition = (*state.definition).clone();
+        let define = LogCommand::DefineGroup { group: group.name, definition, as_before: None };
+        notifier.proposer.propose_own("", define).await.expect("the group is applied");
+
+        let says = loop {
+            notifier.record_alerts(&file, &FailedProbe).await;
+            let noted = notifier.log.with(|replica| replica.state.notices.as_ref()?.noted.values().next().cloned());
+            match noted {
+                Some(alert) => break alert.says,
+                None => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        };
+        assert_eq!(says, "db has failed with [hidden]");
+    }
 }

@@ -2,14 +2,15 @@
 //! one coordinator is not enough.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use baton_decision::GroupSnapshot;
+use baton_decision::{GroupSnapshot, definitions};
 use baton_engine::failure_detection::CoordinatorHealthReport;
 use baton_model::{
-    assignment::ComponentProbeResult,
+    assignment::{ComponentHealth, ComponentProbeResult},
     ids::{HostName, SiteName},
     time::Moment,
 };
@@ -102,13 +103,21 @@ impl ReachabilitySnapshot {
         self.trusted_cas.iter().filter(|(_, trusted)| !trusted.contains(signer)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// What each coordinator that responded reports about this group.
+    /// What each coordinator that responded reports about this group. Passwords are masked, because the decisions store
+    /// the output of failed probes.
     pub fn reports_about(&self, group: &GroupSnapshot) -> Vec<CoordinatorHealthReport> {
         let hosts = &group.group().definition.hosts;
+        let passwords = LazyCell::new(|| definitions::passwords(&group.group().definition).mask());
+        let mask = |mut probe: ComponentProbeResult| {
+            if probe.health == ComponentHealth::Failed {
+                passwords.mask_text(&mut probe.what);
+            }
+            probe
+        };
         let report = |(name, reached): (&String, &BTreeSet<HostName>)| {
             let observations = hosts.iter().filter_map(|host| {
                 let probes = self.observations.get(name)?.get(host)?.iter();
-                Some((host.clone(), probes.filter(|probe| probe.group == *group.name()).cloned().collect()))
+                Some((host.clone(), probes.filter(|probe| probe.group == *group.name()).cloned().map(mask).collect()))
             });
             CoordinatorHealthReport {
                 coordinator: name.clone(),
