@@ -1,6 +1,6 @@
 # Limits how many installations (real coordinators and agents) the suites start. Only ever lower these numbers.
 
-run_budget=150
+run_budget=50
 # The other parts of the release suite.
 release_budget=95
 
