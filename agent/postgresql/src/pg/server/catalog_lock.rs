@@ -25,11 +25,13 @@ static WAITING_LOGINS: Mutex<BTreeMap<PathBuf, ProcessInfo>> = Mutex::new(BTreeM
 static STALLED_COMMITS: Mutex<BTreeMap<PathBuf, StalledCommit>> = Mutex::new(BTreeMap::new());
 
 /// A commit that no synchronous standby confirms.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct StalledCommit {
     pid: i32,
     pub lsn: Lsn,
+    /// Since when no WAL sender has come closer to the commit. A standby with a backlog is slow, but not stalled.
     pub since: Instant,
+    sent: Vec<(i32, Lsn)>,
 }
 
 pub fn lock_fault(server: &LocalPgServer) -> Fault {
@@ -74,10 +76,18 @@ pub async fn find_stalled_commit(
     server: &LocalPgServer,
     context: &ActionContext,
 ) -> Result<Option<StalledCommit>, Fault> {
-    let mut waiting = server.inspect(context.lookup_timeout()).await?.waiting_commits();
-    let known = STALLED_COMMITS.lock().get(&server.data).copied();
-    if let Some(commit) = known.filter(|commit| waiting.contains(&(commit.pid, commit.lsn))) {
-        return Ok(Some(commit));
+    let status = server.inspect(context.lookup_timeout()).await?;
+    let mut waiting = status.waiting_commits();
+    if let Some(commit) = STALLED_COMMITS.lock().get_mut(&server.data)
+        && waiting.contains(&(commit.pid, commit.lsn))
+    {
+        let sent = status.senders_before(commit.lsn);
+        let has_advanced = |(pid, now): &(i32, Lsn)| commit.sent.iter().any(|(own, before)| own == pid && before < now);
+        if sent.iter().any(has_advanced) {
+            commit.since = Instant::now();
+        }
+        commit.sent = sent;
+        return Ok(Some(commit.clone()));
     }
 
     let since = Instant::now();
@@ -86,9 +96,10 @@ pub async fn find_stalled_commit(
         let current = server.inspect(context.lookup_timeout()).await?.waiting_commits();
         waiting.retain(|commit| current.contains(commit));
     }
-    let stalled = waiting.into_iter().max_by_key(|(_, lsn)| *lsn).map(|(pid, lsn)| StalledCommit { pid, lsn, since });
-    STALLED_COMMITS.lock().extend(stalled.map(|commit| (server.data.clone(), commit)));
-    Ok(stalled)
+    let Some((pid, lsn)) = waiting.into_iter().max_by_key(|(_, lsn)| *lsn) else { return Ok(None) };
+    let commit = StalledCommit { pid, lsn, since, sent: status.senders_before(lsn) };
+    STALLED_COMMITS.lock().insert(server.data.clone(), commit.clone());
+    Ok(Some(commit))
 }
 
 /// Returns once a sample has found a lock after `started`.
