@@ -22,7 +22,8 @@ use baton_log::RaftLog;
 use baton_model::{
     digest::Digest,
     ids::{GroupName, HostName, RunbookName},
-    outcome::Fault,
+    outcome::{DryRunObservation, Fault},
+    passwords::PasswordMask,
     plan::ExecutionPlan,
     readiness::{LatestRunbookReadiness, RunbookReadiness},
     time::{Moment, TimeSpan},
@@ -391,7 +392,9 @@ impl RunbookReadinessChecker {
         let skipped_queries = (query_count > MAX_QUERIES_PER_CHECK).then(|| {
             format!("{} of {query_count} host queries: too many for one check", query_count - MAX_QUERIES_PER_CHECK)
         });
-        let responses = self.query_hosts(group, name, queries).await?;
+        let mut responses = self.query_hosts(group, name, queries).await?;
+        blocking::run_queued(|| mask_responses(&definitions::passwords(&group.definition).mask(), &mut responses))
+            .await;
         let drift = self.drift_checker.differences(&definition, &group.primary);
         let results = dry_runs.into_iter().map(|(runbook, dry_run)| {
             let results = match dry_run {
@@ -500,6 +503,23 @@ impl RunbookReadinessChecker {
     pub async fn check_now(&self, name: &GroupName) {
         self.refresh(self.proposer.now());
         self.check_group(name).await;
+    }
+}
+
+/// The results of a check outlive the revision of the files, and with it the knowledge of its passwords.
+fn mask_responses(mask: &PasswordMask, responses: &mut HostCheckResults) {
+    for response in responses.values_mut() {
+        match response {
+            Ok(
+                DryRunObservation::InPlace { note: text }
+                | DryRunObservation::Differs { change: text }
+                | DryRunObservation::CannotTell { why: text },
+            ) => mask.mask_text(text),
+            Err(fault) => {
+                mask.mask_text(&mut fault.message);
+                mask.mask_text(&mut fault.remedy);
+            }
+        }
     }
 }
 
