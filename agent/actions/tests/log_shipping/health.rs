@@ -39,7 +39,7 @@ fn disable_job(server: &mut SqlServerInstance, prefix: &str) {
 }
 
 #[tokio::test]
-async fn sample_of_primary_names_what_stops_backups_or_commits() {
+async fn primary_sample_names_causes_of_failing_backups_or_commits() {
     let (unshipped, cannot_commit) = ("/replication/not_replicated/0", "/cannot_commit");
     let cases: [(InjectFault, &str, &str); 4] = [
         (|server| disable_job(server, "LSBackup"), unshipped, "LSBackup_mgc is disabled"),
@@ -61,7 +61,7 @@ async fn sample_of_primary_names_what_stops_backups_or_commits() {
 }
 
 #[tokio::test]
-async fn sample_of_secondary_names_what_stops_restores() {
+async fn secondary_sample_names_causes_of_failing_restores() {
     let cases: [(InjectFault, &str, &str, &str); 6] = [
         (|server| disable_job(server, "LSCopy"), "standby", "paused", "LSCopy_SQLA_mgc is disabled"),
         (|server| disable_job(server, "LSRestore"), "standby", "paused", "LSRestore_SQLA_mgc is disabled"),
