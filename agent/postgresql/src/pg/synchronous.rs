@@ -258,8 +258,7 @@ mod tests {
             sync: sync.to_owned(),
             flushed: Lsn(1),
             replayed: Lsn(1),
-            is_stalled: false,
-            is_logical: false,
+            ..WalSenderState::default()
         }
     }
 

@@ -45,11 +45,11 @@ impl LocalPgServerStatus {
         self.processes.iter().filter_map(parse).collect()
     }
 
-    /// The streaming WAL senders that have not yet sent the WAL up to `end`, each with its position.
-    pub fn senders_before(&self, end: Lsn) -> Vec<(i32, Lsn)> {
+    /// How far each streaming WAL sender has sent the WAL, by PID.
+    pub fn sender_positions(&self) -> BTreeMap<i32, Lsn> {
         let parse = |process: &ProcessInfo| {
             let sent: Lsn = process.command_line().trim_end().rsplit_once(" streaming ")?.1.parse().ok()?;
-            (sent < end).then_some((process.pid, sent))
+            Some((process.pid, sent))
         };
         self.processes.iter().filter_map(parse).collect()
     }

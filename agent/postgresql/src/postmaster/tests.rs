@@ -184,11 +184,11 @@ async fn unsupported_server_version_is_distinguished_from_missing_server() {
 }
 
 #[test]
-fn only_senders_with_a_backlog_count_as_approaching_a_commit() {
+fn positions_of_wal_senders_are_read_from_their_titles() {
     let mut status = server_status(PgControlState::InProduction, &[10, 11, 12], "ready", false);
     for (process, sent) in status.processes[1..].iter_mut().zip(["0/10", "0/20"]) {
         process.arguments = vec![format!("postgres: 15/main: walsender repl 10.0.0.2(4711) streaming {sent}")];
     }
 
-    assert_eq!(status.senders_before(Lsn(0x20)), [(11, Lsn(0x10))]);
+    assert_eq!(status.sender_positions(), [(11, Lsn(0x10)), (12, Lsn(0x20))].into());
 }

@@ -10,7 +10,7 @@ use baton_model::{action::pg::PgServer, outcome::Fault};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::POLL_INTERVAL_MAX;
+use super::{POLL_INTERVAL_MAX, state::WalSenderState};
 use crate::postmaster::{LocalPgServer, Lsn};
 
 /// Below the default `deadlock_timeout`, so that a sample gives way before a client's transaction is aborted for it.
@@ -29,9 +29,19 @@ static STALLED_COMMITS: Mutex<BTreeMap<PathBuf, StalledCommit>> = Mutex::new(BTr
 pub struct StalledCommit {
     pid: i32,
     pub lsn: Lsn,
-    /// Since when no WAL sender has come closer to the commit. A standby with a backlog is slow, but not stalled.
+    /// Since when no synchronous standby has come closer to the commit. One with a backlog is slow, but not stalled.
     pub since: Instant,
-    sent: Vec<(i32, Lsn)>,
+    sent: BTreeMap<i32, Lsn>,
+}
+
+impl StalledCommit {
+    /// A sender that was not sampled before the lock may serve a synchronous standby.
+    fn is_approached(&self, sent: &BTreeMap<i32, Lsn>, senders: &[WalSenderState]) -> bool {
+        let is_asynchronous = |pid: i32| senders.iter().any(|sender| sender.pid == pid && sender.sync == "async");
+        self.sent
+            .iter()
+            .any(|(pid, before)| *before < self.lsn && Some(before) < sent.get(pid) && !is_asynchronous(*pid))
+    }
 }
 
 pub fn lock_fault(server: &LocalPgServer) -> Fault {
@@ -71,9 +81,10 @@ pub(super) async fn wait_for_earlier_login(server: &LocalPgServer, context: &Act
     Ok(())
 }
 
-/// Finds a stalled commit without a query.
+/// Finds a stalled commit without a query. `senders` are those of the last sample.
 pub async fn find_stalled_commit(
     server: &LocalPgServer,
+    senders: &[WalSenderState],
     context: &ActionContext,
 ) -> Result<Option<StalledCommit>, Fault> {
     let status = server.inspect(context.lookup_timeout()).await?;
@@ -81,9 +92,8 @@ pub async fn find_stalled_commit(
     if let Some(commit) = STALLED_COMMITS.lock().get_mut(&server.data)
         && waiting.contains(&(commit.pid, commit.lsn))
     {
-        let sent = status.senders_before(commit.lsn);
-        let has_advanced = |(pid, now): &(i32, Lsn)| commit.sent.iter().any(|(own, before)| own == pid && before < now);
-        if sent.iter().any(has_advanced) {
+        let sent = status.sender_positions();
+        if commit.is_approached(&sent, senders) {
             commit.since = Instant::now();
         }
         commit.sent = sent;
@@ -97,7 +107,7 @@ pub async fn find_stalled_commit(
         waiting.retain(|commit| current.contains(commit));
     }
     let Some((pid, lsn)) = waiting.into_iter().max_by_key(|(_, lsn)| *lsn) else { return Ok(None) };
-    let commit = StalledCommit { pid, lsn, since, sent: status.senders_before(lsn) };
+    let commit = StalledCommit { pid, lsn, since, sent: status.sender_positions() };
     STALLED_COMMITS.lock().insert(server.data.clone(), commit.clone());
     Ok(Some(commit))
 }
@@ -125,4 +135,26 @@ pub async fn despite_catalog_lock<T, E, Work: Future<Output = Result<T, E>>>(
         () = wait_for_new_lock(location, context, Instant::now()) => {}
     }
     work().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_synchronous_standbys_with_a_backlog_approach_a_commit() {
+        for (sync, before, now, expected) in [
+            ("quorum", 10, 15, true),
+            ("quorum", 10, 30, true),
+            ("quorum", 10, 10, false),
+            ("quorum", 20, 30, false),
+            ("async", 10, 15, false),
+        ] {
+            let commit = StalledCommit { pid: 1, lsn: Lsn(20), since: Instant::now(), sent: [(2, Lsn(before))].into() };
+            let sender = WalSenderState { pid: 2, sync: sync.to_owned(), ..WalSenderState::default() };
+
+            let is_approached = commit.is_approached(&[(2, Lsn(now))].into(), &[sender]);
+            assert_eq!(is_approached, expected, "{sync} from {before} to {now}");
+        }
+    }
 }

@@ -146,6 +146,7 @@ pub async fn is_waiting_for_wal(session: &PgSession) -> Result<bool, Fault> {
 /// A standby's row in the primary's `pg_stat_replication`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WalSenderState {
+    pub pid: i32,
     pub name: String,
     pub address: String,
     pub state: String,
@@ -183,7 +184,7 @@ const WAL_SENDERS_QUERY: &str =
     coalesce(sync_priority > 0, false) AND (current_setting('synchronous_commit') = 'remote_apply'
         OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%synchronous_commit=remote_apply%'))
         AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'),
-    pid IN (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active_pid IS NOT NULL)
+    pid IN (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active_pid IS NOT NULL), pid
     FROM pg_stat_replication ORDER BY 1, 2";
 
 /// PostgreSQL itself waits for `wal_sender_timeout`, which is a minute by default.
@@ -209,6 +210,7 @@ pub async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSenderState>
 
     let is_overdue = |key: &str| since.get(key).is_some_and(|since| since.elapsed() >= SENDER_STALL_TIMEOUT);
     let standby = |row: &tokio_postgres::Row| WalSenderState {
+        pid: row.get(10),
         name: row.get(0),
         address: row.get(1),
         state: row.get(2),

@@ -23,7 +23,7 @@ use crate::{
             wal_reader::find_wal_end,
         },
     },
-    postmaster::{LocalPgServer, LocalPgServerStatus},
+    postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
 };
 
 const LOCKED: &str = "a system catalog is locked";
@@ -85,11 +85,10 @@ async fn read_primary(
     state: &mut PgServerState,
     context: &ActionContext,
 ) -> Result<ServerReplication, Fault> {
-    let commit = find_stalled_commit(server, context).await?.ok_or_else(|| lock_fault(server))?;
     let (flushed, mut senders, newest_subscription) = match last {
         Some(LastSample {
             replication: ServerReplication::Primary { flushed, senders }, newest_subscription, ..
-        }) => (flushed.max(commit.lsn), senders, newest_subscription),
+        }) => (flushed, senders, newest_subscription),
         _ => {
             let assume = |name: String| WalSenderState {
                 name,
@@ -99,12 +98,14 @@ async fn read_primary(
             };
             // Any OID is possible, so an unchecked subscription is too.
             (
-                commit.lsn,
+                Lsn::default(),
                 parse_standby_names(&state.synchronous).standbys.into_iter().map(assume).collect(),
                 Some(u32::MAX.into()),
             )
         }
     };
+    let commit = find_stalled_commit(server, &senders, context).await?.ok_or_else(|| lock_fault(server))?;
+    let flushed = flushed.max(commit.lsn);
 
     // A standby whose WAL receiver hangs reports that it streams.
     if commit.since.elapsed() >= SENDER_STALL_TIMEOUT {
