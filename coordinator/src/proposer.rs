@@ -22,7 +22,7 @@ use baton_platform::clock::Clock;
 use crate::{
     blocking,
     peers::{feature_levels::MemberFeatureLevels, reachability::ReachabilityPoller},
-    state::{entry_clock::LogEntryClock, replica::StateReplica},
+    state::{entry_clock::LogEntryClock, passwords::StoredPasswords, replica::StateReplica},
 };
 
 /// Timeout after which a proposal's outcome is reported as unknown.
@@ -44,6 +44,7 @@ pub struct RaftProposer {
     log_time: Arc<Mutex<LogEntryClock>>,
     name: String,
     reachability: ReachabilityPoller,
+    passwords: StoredPasswords,
 }
 
 /// Why a proposal did not succeed.
@@ -68,7 +69,7 @@ impl RaftProposer {
         name: String,
         reachability: ReachabilityPoller,
     ) -> Self {
-        Self { log, clock, log_time: Arc::default(), name, reachability }
+        Self { log, clock, log_time: Arc::default(), name, reachability, passwords: StoredPasswords::default() }
     }
 
     /// Returns the time that a majority of the coordinators' clocks has reached. Falls back to the local clock until
@@ -105,8 +106,9 @@ impl RaftProposer {
         actor: ChangeActor,
         reason: &str,
         request: Option<String>,
-        command: LogCommand,
+        mut command: LogCommand,
     ) -> Result<ProposalResult, ProposalError> {
+        self.passwords.mask_command(&self.log, &mut command);
         // Read the peers' clocks before proposing, so that the timestamp follows the majority. If a fast local clock
         // set the timestamp, that could not be corrected, because log timestamps never decrease.
         if self.reachability.majority_time().is_none() {

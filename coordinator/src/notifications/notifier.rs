@@ -12,12 +12,12 @@ use std::{
 
 use async_trait::async_trait;
 use baton_engine::{
-    command::{DeliveredNotification, LogCommand, RaisedAlert},
+    command::{DeliveredNotification, LogCommand},
     notifications::{self, AlertChanges, AlertTracker, PendingNotification},
 };
 use baton_log::RaftLog;
 use baton_model::{
-    ids::{ChannelName, GroupName},
+    ids::ChannelName,
     notifications::{AlertNotification, NotificationConfig},
     outcome::Fault,
     parse::parse_notices,
@@ -208,7 +208,7 @@ impl AlertNotifier {
             Some((notices.noted.clone(), notifications::expired_alerts(&replica.state, &file.channels, now)))
         });
         let Some((recorded, forgotten)) = recorded else { return };
-        let AlertChanges { raised: mut started, resolved: mut ended } =
+        let AlertChanges { raised: started, resolved: mut ended } =
             self.lock().alert_tracker.update(alerts, &recorded, now);
         if !ended.is_empty() {
             let unverified = alert_source.unverified_keys().await;
@@ -217,16 +217,10 @@ impl AlertNotifier {
         if started.is_empty() && ended.is_empty() && forgotten.is_empty() {
             return;
         }
-        let mask = |alert: &mut RaisedAlert| self.mask_passwords(alert.group.as_ref(), &mut alert.says);
-        blocking::run_queued(|| started.iter_mut().for_each(mask)).await;
         let command = LogCommand::NoteMatters { begun: started, ended, forgotten };
         if let Err(error) = self.proposer.propose_own("", command).await {
             tracing::debug!(%error, "failed to record alert changes; the next scan will retry");
         }
-    }
-
-    fn mask_passwords(&self, group: Option<&GroupName>, text: &mut String) {
-        self.passwords.collect(&self.log, group).mask().mask_text(text);
     }
 
     /// Sends the next pending notifications to each idle channel.
@@ -278,7 +272,7 @@ impl AlertNotifier {
         let Some(channel) = file.channels.get(name) else { return };
         let complete = |PendingNotification { mut notification, delivered }| {
             notification.link = file.link_to(&notification);
-            self.mask_passwords(notification.group.as_ref(), &mut notification.message);
+            self.passwords.collect(&self.log, notification.group.as_ref()).mask().mask_text(&mut notification.message);
             (notification, delivered)
         };
         let (notices, delivered): (Vec<AlertNotification>, Vec<DeliveredNotification>) =

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use baton_engine::command::DefinitionSource;
+use baton_engine::command::{DefinitionSource, RaisedAlert};
 use baton_log::{RaftNode, RaftOptions, StorageOptions};
 use baton_model::{notifications::NotificationSeverity, time::Moment};
 
