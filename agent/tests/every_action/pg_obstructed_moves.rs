@@ -6,6 +6,7 @@ use baton_lab::postgresql::PostgresServer;
 use baton_model::{
     outcome::TaskReport,
     replication::{CommitQuorum, ReplicaState},
+    time::TimeSpan,
 };
 use baton_test_kit::poll::until;
 use rustix::process::{Pid, Signal, kill_process};
@@ -104,6 +105,28 @@ mod long {
         a.run("INSERT INTO t VALUES (0)").await.expect("it takes writes");
         let stopped = state_after(&agent, "replica.stop", a, json!({})).await;
         take_over(&agent, &pair.b, &stopped).await;
+    }
+
+    /// Like a standby whose host has just failed, it counts as streaming until `wal_sender_timeout`.
+    #[tokio::test]
+    async fn frozen_standby_is_not_made_synchronous() {
+        let pair = PostgresPairFixture::new().await;
+        let (agent, a, b) = (pair.agent(), &pair.a, &pair.b);
+        let params = json!({ "server": a.location(), "standbys": ["b"] });
+        b.freeze();
+        a.run("INSERT INTO t VALUES (0)").await.expect("it takes writes");
+
+        agent.next_run();
+        let order = agent.order("1", 1, "pg.synchronous", &params, TimeSpan::from_secs(10));
+        let report = agent.execute_in_process(&order, None).await.expect("the agent process is not killed");
+        let streaming = query(a, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'").await;
+        let standby_names = query(a, "current_setting('synchronous_standby_names')").await;
+        b.thaw();
+
+        assert_eq!(streaming, "1", "the primary has noticed the failure");
+        assert_eq!(standby_names, "", "commits wait for the frozen standby: {report:?}");
+        assert!(!report.outcome.is_success(), "{report:?}");
+        agent.prepare("pg.synchronous", &params).await;
     }
 
     #[tokio::test]
