@@ -1,17 +1,17 @@
 //! Tests requests that an operator is authorized to make, and that the API checks further.
 
 use baton_engine::command::LogCommand;
-use baton_model::plan::ExecutionPlan;
+use baton_model::{ids::HostName, plan::ExecutionPlan};
 use baton_proto::v1::{ActRequest, ApplyRequest, PlanRequest, SourceFile, StartRequest};
 use baton_wire::fault::from_status;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tonic::Status;
 
 use super::{FAILOVER, operator};
 use crate::{
     api::{operator::OperatorApi, views::tests::api},
     authorization::VisibleGroups,
-    fixtures::{UNFENCED, read_one, with_failover},
+    fixtures::{UNFENCED, group_file, read_one, with_failover},
 };
 
 /// The runbook with which `api` defines the group.
@@ -71,6 +71,54 @@ async fn repeated_start_request_starts_one_run() {
         let reply = api.start_plan(operator("ana"), start_request(&shown)).await.expect("the run starts");
         assert_eq!(reply.run, "shop-1");
     }
+}
+
+/// Starts `shop-1`, a switchover from db1 to db2 that waits for a confirmation before it stops the primary.
+async fn start_switchover(api: &OperatorApi) {
+    let runbook = FAILOVER.replace("steps:\n", "steps:\n  - confirm: Continue\n");
+    let (group, mut definition) = read_one(&with_failover(&group_file(), &runbook));
+    let rule = json!({ "hosts": { "a": "db1", "b": "db2" }, "synchronous": {}, "fencing": "lease" });
+    definition.replication = Some(serde_json::from_value(rule).expect("a valid rule"));
+    let define = LogCommand::DefineGroup { group: group.name, definition, as_before: None };
+    api.proposer.propose_own("", define).await.expect("the group is defined");
+
+    let plan = api.make_plan(&failover_request()).expect("a plan");
+    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+    api.proposer.propose(operator("ana"), "", None, start).await.expect("the run starts");
+}
+
+/// Sends `baton VERB shop-1`.
+async fn run_command(api: &OperatorApi, verb: &str) -> Result<(), Status> {
+    let request = ActRequest {
+        verb: verb.to_owned(),
+        run: "shop-1".to_owned(),
+        reason: "maintenance".to_owned(),
+        ..ActRequest::default()
+    };
+    api.act(operator("ana"), request).await.map(drop)
+}
+
+#[tokio::test]
+async fn paused_switchover_resumes_only_while_its_target_is_reachable() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let api = api(directory.path(), &group_file()).await;
+    api.proposer.raise_level().await.expect("the feature level is raised");
+    let target: HostName = "db2".parse().expect("a name");
+    api.sessions.open(&"db1".parse().expect("a name"), Default::default());
+    let session = api.sessions.open(&target, Default::default());
+    start_switchover(&api).await;
+    for verb in ["pause", "confirm"] {
+        run_command(&api, verb).await.expect(verb);
+    }
+
+    api.sessions.close(&target, session.id);
+    let refused = run_command(&api, "resume").await.expect_err("the target is lost");
+    let fault = from_status(&refused).expect("a fault");
+    assert_eq!(fault.code, "BTN-0140");
+    assert!(fault.message.contains("its target db2 is unreachable"), "{fault}");
+
+    api.sessions.open(&target, Default::default());
+    run_command(&api, "resume").await.expect("the target is back");
 }
 
 /// Sends `baton auto ACTION GROUP`.
