@@ -22,6 +22,7 @@ use tokio::runtime::Runtime;
 use super::ServerPair;
 
 mod long {
+    mod endpoints;
     mod events;
     mod fencing;
     mod promotion;
