@@ -1,9 +1,10 @@
 //! Tests the SQL probe against a real PostgreSQL server: an expected result, an unexpected result, and a stopped
 //! server.
 
-use std::{net::TcpListener, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use baton_action_kit::loopback::reserve_port;
 use baton_agent_actions::{bind, probe::HealthProbe};
 use baton_agent_host::{
     action::{ActionContext, ActionContextOptions, ActionFailure},
@@ -69,7 +70,7 @@ impl TestPostgresServer {
         let data = PostgresDataDirectory::below(home.path()).expect("PostgreSQL");
         data.user.chown(home.path()).expect("the server's own directory");
         data.initdb("dm", None, &[]).expect("initdb");
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port").port();
+        let port = reserve_port();
         data.configure("127.0.0.1", port, "fsync = off").expect("configured");
         data.start().expect("it starts");
         Self { data, port, _home: home }

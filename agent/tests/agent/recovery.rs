@@ -9,6 +9,7 @@ mod appliances;
 
 use std::{path::Path, time::Duration};
 
+use baton_action_kit::loopback::reserve_port;
 use baton_test_kit::poll::until;
 
 use crate::{
@@ -159,9 +160,7 @@ async fn command_with_marker_file_runs_once_despite_agent_crashes() {
 async fn waiting_for_tcp_port_resumes_after_agent_crash() {
     for seed in 0..ROUNDS {
         let mut env = AgentTestEnv::new();
-        let reserved = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let port = reserved.local_addr().expect("a port").port();
-        drop(reserved);
+        let port = reserve_port();
         let open = std::sync::Mutex::new(None);
         // Open the port only after the agent has been killed once, so that the wait is still in progress at that kill.
         let between = async |round: u32| {

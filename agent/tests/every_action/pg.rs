@@ -3,7 +3,6 @@
 
 use std::{
     fs,
-    net::TcpListener,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
@@ -11,6 +10,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use baton_action_kit::loopback::reserve_port;
 use baton_lab::postgresql::{PostgresServer, PostgresServerOptions, servers};
 use baton_model::{
     outcome::{TaskOutcome, TaskReport},
@@ -64,10 +64,7 @@ impl PostgresPairFixture {
         let mut programs: Vec<PathBuf> =
             glob::glob("/usr/lib/postgresql/*/bin").expect("a pattern").flatten().collect();
         programs.sort();
-        let endpoint = |(name, address): (&str, &str)| {
-            let port = TcpListener::bind((address, 0)).and_then(|socket| socket.local_addr()).expect("a port").port();
-            (name.to_owned(), address.to_owned(), port)
-        };
+        let endpoint = |(name, address): (&str, &str)| (name.to_owned(), address.to_owned(), reserve_port());
         let endpoints = [("a", "127.0.22.1"), ("b", "127.0.22.2")].iter().chain(extra).copied().map(endpoint).collect();
         let programs = programs.pop().expect("PostgreSQL's server programs are installed");
         let built = servers::build(home.path(), &PostgresServerOptions { programs, endpoints, fsync: false }).await;

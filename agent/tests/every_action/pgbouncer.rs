@@ -14,7 +14,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use baton_action_kit::is_root;
+use baton_action_kit::{is_root, loopback::reserve_port};
 use baton_agent::{
     action::{ActionContext, ActionContextOptions},
     bind,
@@ -468,7 +468,7 @@ async fn processes_that_share_a_port_are_moved_or_reported() {
     let (Some(mut first), Some(mut second)) = (TestPooler::start(ENTRY).await, TestPooler::start(ENTRY).await) else {
         return;
     };
-    let port = TcpListener::bind((OLD, 0)).expect("a port").local_addr().expect("bound").port();
+    let port = reserve_port();
     let shared = format!("[pgbouncer]\nlisten_addr = OLD\nlisten_port = {port}\nso_reuseport = 1\n");
     first.write(&format!("{ENTRY}{shared}"));
     second.write(&format!("%include {}\n{shared}", first.path("pgbouncer.ini").display()));

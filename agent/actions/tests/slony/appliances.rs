@@ -3,13 +3,13 @@
 
 use std::{
     fs,
-    net::TcpListener,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use baton_action_kit::loopback::reserve_port;
 use baton_agent_actions::bind;
 use baton_agent_host::{
     action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
@@ -44,7 +44,7 @@ pub struct SlonyFixture {
 
 impl SlonyTestServer {
     fn new(name: &'static str, address: &'static str, home: &Path) -> Self {
-        let port = TcpListener::bind((address, 0)).and_then(|socket| socket.local_addr()).expect("a free port").port();
+        let port = reserve_port();
         let home = home.join(name);
         Self { name, address, port, data: PostgresDataDirectory::below(&home).expect("PostgreSQL"), home }
     }

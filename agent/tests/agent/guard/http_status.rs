@@ -1,5 +1,6 @@
 //! Tests the load balancer endpoints: a host is reported as primary only while that is certain.
 
+use baton_action_kit::loopback::reserve_port;
 use baton_model::assignment::HostRole;
 use baton_proto::v1 as pb;
 use baton_test_kit::poll::until;
@@ -25,7 +26,7 @@ fn http_get(port: u16, path: &str) -> (u16, String) {
 #[tokio::test]
 async fn primary_endpoint_returns_200_only_while_lease_is_valid() {
     let mut env = AgentTestEnv::new();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
+    let port = reserve_port();
     env.configuration = format!("[http]\nlisten = \"127.0.0.1:{port}\"\nmetrics = true\n");
     let daemon = DummyDaemon::new(&mut env, "worker");
     let (coordinator, mut peer) = start_primary(&mut env, &daemon, 3_000).await;
@@ -63,7 +64,7 @@ async fn primary_endpoint_returns_200_only_while_lease_is_valid() {
 #[tokio::test]
 async fn primary_endpoint_needs_coordinator_confirmation_if_group_has_no_lease() {
     let mut env = AgentTestEnv::new();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
+    let port = reserve_port();
     env.configuration = format!("[http]\nlisten = \"127.0.0.1:{port}\"\n");
     let (coordinator, mut peer) = env.connect().await;
     let primary = assignment(HostRole::Primary, 10, None, Vec::new());
