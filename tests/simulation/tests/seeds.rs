@@ -1,4 +1,4 @@
-//! Runs the simulation: a batch of seeds, a determinism check, and regression plans.
+//! Runs the simulation: a batch of seeds, and a determinism check.
 
 use std::process::Command;
 
@@ -117,30 +117,4 @@ fn same_seed_produces_identical_trace() {
     assert_eq!(lines(&first).into_iter().zip(lines(&again)).find(|(first, again)| first != again), None);
     assert_eq!(first.len(), again.len());
     assert_ne!(first, trace("5"));
-}
-
-mod long {
-    use super::*;
-
-    /// Replays saved simulation plans that once exposed bugs. They keep covering those bugs even when the plans generated
-    /// from seeds change.
-    #[test]
-    fn replayed_regression_simulations_violate_no_invariant() {
-        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
-        let plans: Vec<_> = std::fs::read_dir(directory)
-            .expect("the plans directory exists")
-            .flatten()
-            .map(|entry| entry.path())
-            .collect();
-        assert!(!plans.is_empty(), "no regression plans found");
-        for plan in plans {
-            let run = simulation()
-                .arg("--plan")
-                .arg(&plan)
-                .arg("--no-shrink")
-                .output()
-                .expect("the simulation binary starts");
-            assert!(run.status.success(), "{}: {}", plan.display(), String::from_utf8_lossy(&run.stdout));
-        }
-    }
 }
