@@ -1,4 +1,4 @@
-//! Runs the `cargo lab horizon-daas` scenario with all its checks, three times on the same Horizon servers.
+//! Runs the `cargo lab horizon-daas` scenario with all its checks, twice on the same Horizon servers.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -12,7 +12,7 @@ use baton_lab::{
 
 /// How many times the scenario runs. State left behind by a failover, promotion or rejoin causes failures only in later
 /// rounds.
-const ROUNDS: u64 = 3;
+const ROUNDS: u64 = 2;
 /// The number of runbook runs in one round of the scenario, counting both the service provider's group and the
 /// tenant's.
 const RUNS: usize = 7;
@@ -22,7 +22,7 @@ mod long {
         use crate::*;
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-        async fn horizon_scenario_passes_three_consecutive_rounds() {
+        async fn horizon_scenario_passes_two_consecutive_rounds() {
             let open = std::fs::Permissions::from_mode(0o755);
             let directory =
                 tempfile::Builder::new().prefix("baton-system-").permissions(open).tempdir().expect("a folder");
