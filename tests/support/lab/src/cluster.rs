@@ -62,7 +62,7 @@ pub(crate) fn program_directories() -> Result<Vec<PathBuf>> {
 
 /// Adds a line to the file from which `tests/support/budget.sh` counts the installations of a suite. A test that is run
 /// again adds the same lines.
-fn record_installation() -> io::Result<()> {
+pub fn record_installation() -> io::Result<()> {
     static STARTED: AtomicUsize = AtomicUsize::new(0);
     let Some(path) = std::env::var_os("BATON_INSTALLATIONS") else { return Ok(()) };
 

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use baton_lab::{
+    cluster::record_installation,
     namespaces::network::HOSTS,
     virtual_host::{self, VirtualHost},
 };
@@ -177,6 +178,7 @@ fn find_package(directory: &Path, name: &str) -> Result<PathBuf> {
 
 /// Boots a host with `system` as its root file system. Both revisions of Baton's packages are placed in `/root`.
 fn boot(system: &Path, packages: &Path) -> Result<PackageTestHost> {
+    record_installation()?;
     let mut host = VirtualHost::with_root(system.to_owned(), None)?;
     host.write("/etc/systemd/system/worker.service", WORKER)?;
     for revision in ["1", "2"] {

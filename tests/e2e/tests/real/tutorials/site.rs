@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
-    cluster::BatonBinaries,
+    cluster::{BatonBinaries, record_installation},
     namespaces::{
         LinuxNamespaceNetwork,
         network::{OUTSIDE, address},
@@ -77,6 +77,7 @@ impl TutorialSite {
     }
 
     fn build(is_bare: bool, has_spare: bool) -> Result<Self> {
+        record_installation()?;
         let (binaries, network) = (BatonBinaries::locate()?, LinuxNamespaceNetwork::create()?);
         let mut site = Self { hosts: BTreeMap::new(), network, home: tempfile::tempdir()? };
         let mut ssh = format!("#!/bin/sh\ntarget=$1\nshift\nexport PATH={PATH}\ncase $target in\n");
