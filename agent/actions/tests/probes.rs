@@ -4,7 +4,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use baton_action_kit::loopback::reserve_port;
+use baton_action_kit::ports::reserve_port;
 use baton_agent_actions::{bind, probe::HealthProbe};
 use baton_agent_host::{
     action::{ActionContext, ActionContextOptions, ActionFailure},

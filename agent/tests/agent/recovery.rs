@@ -9,7 +9,7 @@ mod appliances;
 
 use std::{path::Path, time::Duration};
 
-use baton_action_kit::loopback::reserve_port;
+use baton_action_kit::ports::reserve_port;
 use baton_test_kit::poll::until;
 
 use crate::{

@@ -10,7 +10,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_action_kit::loopback::reserve_port;
+use baton_action_kit::ports::reserve_port;
 use baton_lab::postgresql::{PostgresServer, PostgresServerOptions, servers};
 use baton_model::{
     outcome::{TaskOutcome, TaskReport},

@@ -14,7 +14,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use baton_action_kit::{is_root, loopback::reserve_port};
+use baton_action_kit::{is_root, ports::reserve_port};
 use baton_agent::{
     action::{ActionContext, ActionContextOptions},
     bind,

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use baton_action_kit::loopback::reserve_port;
+use baton_action_kit::ports::reserve_port;
 use baton_agent_actions::bind;
 use baton_agent_host::{
     action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},

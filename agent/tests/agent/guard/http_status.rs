@@ -1,6 +1,6 @@
 //! Tests the load balancer endpoints: a host is reported as primary only while that is certain.
 
-use baton_action_kit::loopback::reserve_port;
+use baton_action_kit::ports::reserve_port;
 use baton_model::assignment::HostRole;
 use baton_proto::v1 as pb;
 use baton_test_kit::poll::until;

@@ -2,6 +2,8 @@
 #![cfg(unix)]
 
 pub mod loopback;
+#[cfg(target_os = "linux")]
+pub mod ports;
 
 use std::{
     collections::BTreeMap,

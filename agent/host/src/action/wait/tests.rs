@@ -19,7 +19,7 @@ use tokio::{
 use super::probe::{ProbeOutcome, run_probe_with_resolver};
 use crate::test_support::ActionTestFixture;
 use crate::test_support::loopback::{StaticDnsResolver, UnresponsiveListener};
-use crate::{action::ActionFailure, test_binder::action};
+use crate::{action::ActionFailure, test_binder::action, test_support::ports::reserve_port};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -32,8 +32,7 @@ async fn free_port() -> (TcpListener, u16) {
 #[tokio::test]
 async fn wait_tcp_reports_progress_until_port_opens() {
     let fixture = ActionTestFixture::new();
-    let (listener, port) = free_port().await;
-    drop(listener);
+    let port = reserve_port();
     let wait = action("wait.tcp", json!({ "host": "127.0.0.1", "port": port, "every": "20ms" }));
     let (context, mut notes) = fixture.context_with_notes("1", LONG);
     assert!(matches!(wait.observe(&context).await.unwrap(), DryRunObservation::Differs { .. }));
