@@ -112,10 +112,6 @@ macro_rules! contract_tests {
         $crate::contract_tests!(@cases $check; lost_database: $crate::contract::Case::Failover($crate::contract::Loss::Server),);
         $crate::contract_tests!(@release $check);
     };
-    ($check:ident, except lost_database, release lost_host) => {
-        $crate::contract_tests!(@cases $check;);
-        $crate::contract_tests!(@release $check);
-    };
     ($check:ident, move_and_failover) => {
         $crate::table_tests! {
             mod cases => $check;

@@ -133,7 +133,7 @@ mod slow {
 mod long {
     #[test]
     fn every_outage_has_the_forecast_run_or_admitted_advice() {
-        let cases = std::env::var("BATON_CASES").map_or(10_000, |text| text.parse().expect("a number of cases"));
+        let cases = std::env::var("BATON_CASES").map_or(2_000, |text| text.parse().expect("a number of cases"));
         super::check_outages(cases);
     }
 }

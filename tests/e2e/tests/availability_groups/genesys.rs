@@ -330,74 +330,72 @@ mod long {
         );
     }
 
+    /// Despite its name, the `switchback` runbook performs every planned switchover of Genesys Framework, in either
+    /// direction.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn switchback_to_unhealthy_secondary_leaves_services_running() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install_with_load(directory.path()).await;
+        let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
+        let stops =
+            || lab.genesys.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
+
+        for fault in [
+            ReplicaFault::Suspended,
+            ReplicaFault::SendStalled,
+            ReplicaFault::Disconnected,
+            ReplicaFault::Suspect,
+            ReplicaFault::Frozen,
+            ReplicaFault::NotJoined,
+            ReplicaFault::Stopped,
+        ] {
+            eprintln!("{fault:?}");
+            operator.wait_for_assessment("site2", "ready", "");
+            secondary.inject(fault);
+            let (assessment, reason) = fault.expected_status();
+            operator.wait_for_assessment("site2", assessment, reason);
+            operator.wait_for_alert("standby/site2");
+            operator.assert_refused(&["failover", NAME], "BTN-0");
+            match fault {
+                ReplicaFault::SendStalled => abort_switchback_at(&lab, &[], "Wait until node2 is Synchronized"),
+                ReplicaFault::Disconnected => abort_switchback_at(&lab, &[], "Wait until node1 is Synchronized"),
+                // No sample shows that a frozen instance has no writes of its own.
+                ReplicaFault::Frozen => abort_switchback_at(&lab, &[ACCEPT_DATA_LOSS], "Check that node2 is Secondary"),
+                ReplicaFault::Suspect | ReplicaFault::NotJoined => {
+                    operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
+                }
+                // For a stopped SQL Server instance, test a failover instead of a switchback. A switchback would
+                // simply start the instance.
+                ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
+                // The suspended replica is tested after this loop.
+                ReplicaFault::Suspended => {}
+                ReplicaFault::RedoStalled | ReplicaFault::LostFile => unreachable!("not in this table"),
+            }
+            assert_eq!(stops(), 0);
+            assert_serving(&lab, GenesysSite::One);
+            match fault {
+                ReplicaFault::NotJoined => {
+                    drop(operator.run_to(&[&RESEED[..], &["-i", "databases=logs1"]].concat(), "succeeded"))
+                }
+                _ => secondary.repair(fault).await,
+            }
+        }
+
+        // A switchback resumes data movement for a suspended database before it stops any service.
+        operator.wait_for_assessment("site2", "ready", "");
+        secondary.inject(ReplicaFault::Suspended);
+        operator.wait_for_assessment("site2", "not_ready", "suspended");
+        refuse_next_failover(lab.genesys.instances.control(), "NODE2");
+        // The run ends as "aborted" rather than "rolled back", because resuming data movement and taking backups
+        // cannot be undone.
+        operator.run_to(&SWITCHBACK, "aborted");
+        assert_serving(&lab, GenesysSite::One);
+        operator.wait_for_alert("rollback");
+        operator.wait_for_assessment("site2", "ready", "");
+    }
+
     mod release {
         use super::*;
-
-        /// Despite its name, the `switchback` runbook performs every planned switchover of Genesys Framework, in either
-        /// direction.
-        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-        async fn switchback_to_unhealthy_secondary_leaves_services_running() {
-            let directory = tempfile::tempdir().expect("a directory");
-            let lab = install_with_load(directory.path()).await;
-            let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
-            let stops =
-                || lab.genesys.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
-
-            for fault in [
-                ReplicaFault::Suspended,
-                ReplicaFault::SendStalled,
-                ReplicaFault::Disconnected,
-                ReplicaFault::Suspect,
-                ReplicaFault::Frozen,
-                ReplicaFault::NotJoined,
-                ReplicaFault::Stopped,
-            ] {
-                eprintln!("{fault:?}");
-                operator.wait_for_assessment("site2", "ready", "");
-                secondary.inject(fault);
-                let (assessment, reason) = fault.expected_status();
-                operator.wait_for_assessment("site2", assessment, reason);
-                operator.wait_for_alert("standby/site2");
-                operator.assert_refused(&["failover", NAME], "BTN-0");
-                match fault {
-                    ReplicaFault::SendStalled => abort_switchback_at(&lab, &[], "Wait until node2 is Synchronized"),
-                    ReplicaFault::Disconnected => abort_switchback_at(&lab, &[], "Wait until node1 is Synchronized"),
-                    // No sample shows that a frozen instance has no writes of its own.
-                    ReplicaFault::Frozen => {
-                        abort_switchback_at(&lab, &[ACCEPT_DATA_LOSS], "Check that node2 is Secondary")
-                    }
-                    ReplicaFault::Suspect | ReplicaFault::NotJoined => {
-                        operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
-                    }
-                    // For a stopped SQL Server instance, test a failover instead of a switchback. A switchback would
-                    // simply start the instance.
-                    ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
-                    // The suspended replica is tested after this loop.
-                    ReplicaFault::Suspended => {}
-                    ReplicaFault::RedoStalled | ReplicaFault::LostFile => unreachable!("not in this table"),
-                }
-                assert_eq!(stops(), 0);
-                assert_serving(&lab, GenesysSite::One);
-                match fault {
-                    ReplicaFault::NotJoined => {
-                        drop(operator.run_to(&[&RESEED[..], &["-i", "databases=logs1"]].concat(), "succeeded"))
-                    }
-                    _ => secondary.repair(fault).await,
-                }
-            }
-
-            // A switchback resumes data movement for a suspended database before it stops any service.
-            operator.wait_for_assessment("site2", "ready", "");
-            secondary.inject(ReplicaFault::Suspended);
-            operator.wait_for_assessment("site2", "not_ready", "suspended");
-            refuse_next_failover(lab.genesys.instances.control(), "NODE2");
-            // The run ends as "aborted" rather than "rolled back", because resuming data movement and taking backups
-            // cannot be undone.
-            operator.run_to(&SWITCHBACK, "aborted");
-            assert_serving(&lab, GenesysSite::One);
-            operator.wait_for_alert("rollback");
-            operator.wait_for_assessment("site2", "ready", "");
-        }
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn switchback_discards_unreplicated_writes_only_if_loss_is_accepted() {

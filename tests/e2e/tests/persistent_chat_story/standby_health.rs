@@ -256,61 +256,57 @@ mod long {
         Ok(())
     }
 
-    mod release {
-        use super::*;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let mut chat = build(directory.path(), false).await;
+        let reporter = ScenarioReporter::new(GROUP);
+        chat.ship(ATLANTA, DALLAS)?;
+        let mut lost = write_rows(&chat, ATLANTA, 0, 3).await?;
+        crash_atlanta(&mut chat)?;
+        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
 
-        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-        async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
-            let directory = tempfile::tempdir()?;
-            let mut chat = build(directory.path(), false).await;
-            let reporter = ScenarioReporter::new(GROUP);
-            chat.ship(ATLANTA, DALLAS)?;
-            let mut lost = write_rows(&chat, ATLANTA, 0, 3).await?;
-            crash_atlanta(&mut chat)?;
-            assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
+        // Write more rows in Atlanta before its agent fences it. Its next log backup then ends at a later LSN than
+        // the log of the new primary in Dallas.
+        chat.start_services(ATLANTA).await?;
+        lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
+        chat.start_agents(ATLANTA)?;
+        chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
+        let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
+        assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
 
-            // Write more rows in Atlanta before its agent fences it. Its next log backup then ends at a later LSN than
-            // the log of the new primary in Dallas.
-            chat.start_services(ATLANTA).await?;
-            lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
-            chat.start_agents(ATLANTA)?;
-            chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
-            let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
-            assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
+        // Make the first failback attempt fail midway. At that point the service is down, and the failback has
+        // already overwritten the chat database `mgc` in Atlanta.
+        let what = StatementFaultKind::Refuse { number: 3201, text: None };
+        let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
+        chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;
+        let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &start_run(&chat, &reporter, &FAILBACK)?)?;
+        assert_eq!(view["phase"], "aborted", "{}", first_failure(&view));
+        wait_for_alert(&chat, "rollback")?;
+        assert_eq!(chat.topology().active()?, DALLAS.chat());
+        let kept = write_rows(&chat, DALLAS, 2000, 1).await?;
+        chat.control().heal()?;
 
-            // Make the first failback attempt fail midway. At that point the service is down, and the failback has
-            // already overwritten the chat database `mgc` in Atlanta.
-            let what = StatementFaultKind::Refuse { number: 3201, text: None };
-            let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
-            chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;
-            let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &start_run(&chat, &reporter, &FAILBACK)?)?;
-            assert_eq!(view["phase"], "aborted", "{}", first_failure(&view));
-            wait_for_alert(&chat, "rollback")?;
-            assert_eq!(chat.topology().active()?, DALLAS.chat());
-            let kept = write_rows(&chat, DALLAS, 2000, 1).await?;
-            chat.control().heal()?;
-
-            assert_refused(&chat, &FAILBACK, &[], &["-i attempt=2"]);
-            assert_succeeds(
-                &chat,
-                &reporter,
-                &start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "attempt=2"]].concat())?,
-            );
-            assert!(kept.is_subset(&chat.rows(ATLANTA)?));
-            assert!(lost.is_subset(&chat.saved_rows(ATLANTA, "failback-2-1").await?));
-            assert!(!stale.exists() && stale.with_extension("trn.diverged").exists());
-            wait_for_assessment(&chat, "ready", "");
-            poll_until(TIMEOUT, "end of the alerts", || {
-                let open = alerts(&chat)?;
-                ensure!(open.is_empty(), "{open:?}");
-                Ok(())
-            })?;
-
-            // The two failback attempts left files on the backup share. These files must not block the next failover.
-            crash_atlanta(&mut chat)?;
-            assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
-            assert!(kept.is_subset(&chat.rows(DALLAS)?));
+        assert_refused(&chat, &FAILBACK, &[], &["-i attempt=2"]);
+        assert_succeeds(
+            &chat,
+            &reporter,
+            &start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "attempt=2"]].concat())?,
+        );
+        assert!(kept.is_subset(&chat.rows(ATLANTA)?));
+        assert!(lost.is_subset(&chat.saved_rows(ATLANTA, "failback-2-1").await?));
+        assert!(!stale.exists() && stale.with_extension("trn.diverged").exists());
+        wait_for_assessment(&chat, "ready", "");
+        poll_until(TIMEOUT, "end of the alerts", || {
+            let open = alerts(&chat)?;
+            ensure!(open.is_empty(), "{open:?}");
             Ok(())
-        }
+        })?;
+
+        // The two failback attempts left files on the backup share. These files must not block the next failover.
+        crash_atlanta(&mut chat)?;
+        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
+        assert!(kept.is_subset(&chat.rows(DALLAS)?));
+        Ok(())
     }
 }

@@ -17,7 +17,7 @@ use baton_system_tests::contract::{self, Case, Loss, ProductLab};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 mod newest {
-    baton_system_tests::contract_tests!(check_product, except lost_database, release lost_host);
+    baton_system_tests::contract_tests!(check_product, except lost_database);
 
     async fn check_product(case: super::Case) {
         super::check_contract(false, case).await.expect("the contract holds");

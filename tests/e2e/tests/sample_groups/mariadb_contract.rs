@@ -33,7 +33,7 @@ macro_rules! flavor_tests {
 
 flavor_tests! {
     mariadb: Flavor::MariaDb => [release lost_host],
-    mysql_8: Flavor::MySql("8.4") => [except lost_database, release lost_host],
+    mysql_8: Flavor::MySql("8.4") => [except lost_database],
 }
 
 table_tests! {

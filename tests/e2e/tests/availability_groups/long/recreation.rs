@@ -190,57 +190,57 @@ async fn lab_with_required_secondary() -> PlainLab {
     lab
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recreated_database_has_its_owner_after_a_switchover() {
+    let lab = lab_with_lost_database().await;
+    let owner = || lab.instances.control().world().unwrap().database(INSTANCES[1], GROUP).unwrap().owner.clone();
+    lab.operator().run_to(&REJOIN, "succeeded");
+    assert_eq!(owner(), "baton");
+
+    lab.operator().wait_for_assessment("b", "ready", "");
+    lab.operator().run_to(&["switchover", GROUP], "succeeded");
+    assert_eq!(owner(), "sa");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejoin_checks_rights_and_certificate_before_it_changes_anything() {
+    let mut lab = lab_with_lost_database().await;
+    let assert_fails = |lab: &PlainLab, remedy: &str| {
+        let run = lab.operator().start(&REJOIN);
+        let view = lab.operator().follow_until(&run, |_| false);
+        let mut steps = view["steps"].as_array().into_iter().flatten();
+        assert!(steps.any(|step| step["state"] == "failed" && step["name"].to_string().contains(remedy)), "{view}");
+        assert!(lab.instances.requests_containing(INSTANCES[1], "HADR OFF").is_empty());
+        if view["over"] != true {
+            lab.operator().abort(&run);
+        }
+    };
+    let set_rights = |lab: &PlainLab, rights: &[ServerPermission]| {
+        change(lab, |world| {
+            let login: &mut SqlLoginAccount =
+                world.servers.get_mut(INSTANCES[0]).unwrap().logins.get_mut("baton").unwrap();
+            login.rights = BTreeSet::from_iter(rights.iter().copied());
+        });
+    };
+
+    set_rights(&lab, &ServerPermission::ALL[1..]);
+    assert_fails(&lab, "db_backupoperator");
+    set_rights(&lab, &[ServerPermission::Sysadmin]);
+
+    let thumbprint = vec![0xAB; 20];
+    change(&lab, |world| {
+        let family = world.database(INSTANCES[0], GROUP).unwrap().family;
+        world.logs.get_mut(&family).unwrap().encryptor = Some(thumbprint.clone());
+    });
+    assert_fails(&lab, "private keys");
+    change(&lab, |world| assert!(world.servers.get_mut(INSTANCES[1]).unwrap().certificates.insert(thumbprint)));
+
+    lab.operator().run_to(&REJOIN, "succeeded");
+    lab.check_replicates_from(0).await.expect("b replicates");
+}
+
 mod release {
     use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn rejoin_checks_rights_and_certificate_before_it_changes_anything() {
-        let mut lab = lab_with_lost_database().await;
-        let assert_fails = |lab: &PlainLab, remedy: &str| {
-            let run = lab.operator().start(&REJOIN);
-            let view = lab.operator().follow_until(&run, |_| false);
-            let mut steps = view["steps"].as_array().into_iter().flatten();
-            assert!(steps.any(|step| step["state"] == "failed" && step["name"].to_string().contains(remedy)), "{view}");
-            assert!(lab.instances.requests_containing(INSTANCES[1], "HADR OFF").is_empty());
-            if view["over"] != true {
-                lab.operator().abort(&run);
-            }
-        };
-        let set_rights = |lab: &PlainLab, rights: &[ServerPermission]| {
-            change(lab, |world| {
-                let login: &mut SqlLoginAccount =
-                    world.servers.get_mut(INSTANCES[0]).unwrap().logins.get_mut("baton").unwrap();
-                login.rights = BTreeSet::from_iter(rights.iter().copied());
-            });
-        };
-
-        set_rights(&lab, &ServerPermission::ALL[1..]);
-        assert_fails(&lab, "db_backupoperator");
-        set_rights(&lab, &[ServerPermission::Sysadmin]);
-
-        let thumbprint = vec![0xAB; 20];
-        change(&lab, |world| {
-            let family = world.database(INSTANCES[0], GROUP).unwrap().family;
-            world.logs.get_mut(&family).unwrap().encryptor = Some(thumbprint.clone());
-        });
-        assert_fails(&lab, "private keys");
-        change(&lab, |world| assert!(world.servers.get_mut(INSTANCES[1]).unwrap().certificates.insert(thumbprint)));
-
-        lab.operator().run_to(&REJOIN, "succeeded");
-        lab.check_replicates_from(0).await.expect("b replicates");
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn recreated_database_has_its_owner_after_a_switchover() {
-        let lab = lab_with_lost_database().await;
-        let owner = || lab.instances.control().world().unwrap().database(INSTANCES[1], GROUP).unwrap().owner.clone();
-        lab.operator().run_to(&REJOIN, "succeeded");
-        assert_eq!(owner(), "baton");
-
-        lab.operator().wait_for_assessment("b", "ready", "");
-        lab.operator().run_to(&["switchover", GROUP], "succeeded");
-        assert_eq!(owner(), "sa");
-    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn required_secondary_is_restored_after_failover_and_rejoin() {

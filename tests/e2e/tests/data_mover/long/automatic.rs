@@ -90,35 +90,35 @@ async fn lost_host_triggers_the_forecast_automatic_failover() {
     client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
 }
 
+/// Starts all services on the standby site by hand, as a reboot with all systemd units enabled would. Baton must
+/// stop them, because the other site is active.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn services_started_on_standby_site_are_stopped() {
+    let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
+    let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
+    lab.data_mover.start(DataMoverSite::Secondary).await.expect("everything is started");
+    poll_until(EVENT_TIMEOUT, "stop of all secondary services", || {
+        let running = lab.data_mover.running_on(DataMoverSite::Secondary);
+        anyhow::ensure!(running.is_empty(), "{running:?}");
+        Ok(())
+    })
+    .expect("the agents stop the services");
+    client.wait_for_accepted_jobs("dm1", 20, EVENT_TIMEOUT).await.expect("dm1 keeps serving");
+    let record = client.stop().await.expect("a record");
+    let verdict = checker::check_single_active_side(&record.acknowledged);
+    assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());
+    assert_eq!(
+        command::newest_run(&lab.cluster, NAME).expect("runs").as_deref(),
+        Some("dm-1"),
+        "nothing else happened"
+    );
+}
+
 mod release {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn repository_crash_triggers_automatic_failover() {
         fails_over_and_back(DataMoverComponentToKill::Repository).await;
-    }
-
-    /// Starts all services on the standby site by hand, as a reboot with all systemd units enabled would. Baton must
-    /// stop them, because the other site is active.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn services_started_on_standby_site_are_stopped() {
-        let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
-        let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
-        lab.data_mover.start(DataMoverSite::Secondary).await.expect("everything is started");
-        poll_until(EVENT_TIMEOUT, "stop of all secondary services", || {
-            let running = lab.data_mover.running_on(DataMoverSite::Secondary);
-            anyhow::ensure!(running.is_empty(), "{running:?}");
-            Ok(())
-        })
-        .expect("the agents stop the services");
-        client.wait_for_accepted_jobs("dm1", 20, EVENT_TIMEOUT).await.expect("dm1 keeps serving");
-        let record = client.stop().await.expect("a record");
-        let verdict = checker::check_single_active_side(&record.acknowledged);
-        assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());
-        assert_eq!(
-            command::newest_run(&lab.cluster, NAME).expect("runs").as_deref(),
-            Some("dm-1"),
-            "nothing else happened"
-        );
     }
 }

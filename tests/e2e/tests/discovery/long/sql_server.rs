@@ -71,44 +71,42 @@ fn plain_availability_group_needs_no_additions_and_is_audited(lab: &GenesysInsta
     lab.cluster.json(&["remove", &written.name, "--yes", "--reason", "a test"]).expect("the group is removed");
 }
 
-mod release {
-    use super::*;
+#[test]
+fn pom_site_adds_only_its_application() {
+    run_isolated(async {
+        let (directory, (helper, binaries)) = (tempfile::tempdir().expect("a directory"), programs());
+        let built =
+            AvayaPomLab::build(directory.path(), helper, binaries, &AvayaPomLabOptions::default(), |_| {}).await;
+        let mut lab = built.expect("a lab");
+        let names = ["pomdb2", "pomdb1", "pomdb3"];
+        prepare_site(&mut lab.cluster, lab.fleet.registry(), pom::GROUP, &names);
+        let hosts = with_addresses(&lab.fleet, &names);
 
-    #[test]
-    fn pom_site_adds_only_its_application() {
-        run_isolated(async {
-            let (directory, (helper, binaries)) = (tempfile::tempdir().expect("a directory"), programs());
-            let built =
-                AvayaPomLab::build(directory.path(), helper, binaries, &AvayaPomLabOptions::default(), |_| {}).await;
-            let mut lab = built.expect("a lab");
-            let names = ["pomdb2", "pomdb1", "pomdb3"];
-            prepare_site(&mut lab.cluster, lab.fleet.registry(), pom::GROUP, &names);
-            let hosts = with_addresses(&lab.fleet, &names);
+        let unverified = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts, &[]);
+        assert!(unverified.values["vars"]["ag"].is_null() && unverified.messages.contains("--connection tls=trust"));
+        let partial = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts[..2], &TRUST);
+        assert!(partial.messages.contains("the replica POMDB3 of POM is on none"));
 
-            let unverified = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts, &[]);
-            assert!(
-                unverified.values["vars"]["ag"].is_null() && unverified.messages.contains("--connection tls=trust")
-            );
-            let partial = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts[..2], &TRUST);
-            assert!(partial.messages.contains("the replica POMDB3 of POM is on none"));
-
-            let written = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts, &TRUST);
-            assert!(written.values["primary"] == "pomdb1" && !written.messages.contains("warning"));
-            let vars = &written.values["vars"];
-            assert_eq!(json!([vars["databases"], vars["listener"]["host"]]), json!([["pom"], "pom-listener"]));
-            let (pom1, pom2) = (lab.fleet.machine("pom1").address, lab.fleet.machine("pom2").address);
-            // The lab has no DNS, so the listener needs its address.
-            let additions = format!(
-                "members: {{ pomdb1: {{ site: east }}, pomdb2: {{ site: east }}, pomdb3: {{ site: west }} }}
+        let written = WrittenGroup::init(&lab.cluster, "avaya-pom", &hosts, &TRUST);
+        assert!(written.values["primary"] == "pomdb1" && !written.messages.contains("warning"));
+        let vars = &written.values["vars"];
+        assert_eq!(json!([vars["databases"], vars["listener"]["host"]]), json!([["pom"], "pom-listener"]));
+        let (pom1, pom2) = (lab.fleet.machine("pom1").address, lab.fleet.machine("pom2").address);
+        // The lab has no DNS, so the listener needs its address.
+        let additions = format!(
+            "members: {{ pomdb1: {{ site: east }}, pomdb2: {{ site: east }}, pomdb3: {{ site: west }} }}
 windows: {{ maintenance: {{ from: '22:00', to: '04:00', time_zone: UTC }} }}
 roles: {{ pom-primary: [pom1], pom-aux: [pom2] }}
 hosts: {{ pom1: {{ address: {pom1} }}, pom2: {{ address: {pom2} }} }}
 vars: {{ primary_services: [pom-activemq], aux_services: [pom-rule-server], listener: {{ host: {} }} }}",
-                lab.fleet.network().address(7)
-            );
-            written.complete_and_apply(&lab.cluster, &additions, "pomdb2");
-        });
-    }
+            lab.fleet.network().address(7)
+        );
+        written.complete_and_apply(&lab.cluster, &additions, "pomdb2");
+    });
+}
+
+mod release {
+    use super::*;
 
     #[test]
     fn persistent_chat_site_adds_only_its_application() {

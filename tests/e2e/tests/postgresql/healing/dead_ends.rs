@@ -118,12 +118,8 @@ mod long {
         });
     }
 
-    mod release {
-        use super::*;
-
-        #[test]
-        fn group_survives_power_loss_during_batch_job() {
-            survives_power_loss_during_batch_job(HealingOptions::default().version);
-        }
+    #[test]
+    fn group_survives_power_loss_during_batch_job() {
+        survives_power_loss_during_batch_job(HealingOptions::default().version);
     }
 }

@@ -73,30 +73,25 @@ mod long {
         });
     }
 
-    mod release {
-        use super::*;
-
-        #[test]
-        fn standby_whose_name_is_shared_leaves_the_set() {
-            with_group(&HealingOptions::default(), |group| {
-                let copy = StandbyCopy::take(&group.servers[1], &group.registry)?;
-                group.on_host(1, || copy.start())?;
-                wait_for_senders(group, "pg2 pg2 pg3")?;
-                // These two are checked last, so that a failure shows the lost commits first.
-                let repaired =
-                    wait_for_primary(group, "current_setting('synchronous_standby_names')", r#"ANY 1 ("pg3")"#);
-                let alerted = poll_until(RECOVERY_TIMEOUT, "alert", || {
-                    let status = String::from_utf8(group.cluster.baton(&["status", NAME, "-o", "json"])?.stdout)?;
-                    ensure!(status.contains("orders/shared-standby-name") && group.status()?["open_run"].is_null());
-                    Ok(())
-                });
-                stall(group, &["pg2", "pg3"])?;
-                let confirmed_by_copy = group.clients.wait_for_commit(Instant::now(), Duration::from_secs(1)).is_ok();
-                group.power_off(0)?;
-                group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)?;
-                ensure!(!confirmed_by_copy, "the copy confirmed a commit");
-                repaired.and(alerted)
+    #[test]
+    fn standby_whose_name_is_shared_leaves_the_set() {
+        with_group(&HealingOptions::default(), |group| {
+            let copy = StandbyCopy::take(&group.servers[1], &group.registry)?;
+            group.on_host(1, || copy.start())?;
+            wait_for_senders(group, "pg2 pg2 pg3")?;
+            // These two are checked last, so that a failure shows the lost commits first.
+            let repaired = wait_for_primary(group, "current_setting('synchronous_standby_names')", r#"ANY 1 ("pg3")"#);
+            let alerted = poll_until(RECOVERY_TIMEOUT, "alert", || {
+                let status = String::from_utf8(group.cluster.baton(&["status", NAME, "-o", "json"])?.stdout)?;
+                ensure!(status.contains("orders/shared-standby-name") && group.status()?["open_run"].is_null());
+                Ok(())
             });
-        }
+            stall(group, &["pg2", "pg3"])?;
+            let confirmed_by_copy = group.clients.wait_for_commit(Instant::now(), Duration::from_secs(1)).is_ok();
+            group.power_off(0)?;
+            group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)?;
+            ensure!(!confirmed_by_copy, "the copy confirmed a commit");
+            repaired.and(alerted)
+        });
     }
 }

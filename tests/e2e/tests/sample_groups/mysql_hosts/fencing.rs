@@ -82,26 +82,26 @@ mod long {
         })
     }
 
+    #[test]
+    fn isolated_mysql_primary_ends_a_batch_job() -> Result<()> {
+        with_hosts(Flavor::MySql("8.4"), HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
+            let batch = "CREATE TABLE shop.batch (id INT); LOCK TABLES shop.batch WRITE; SELECT 'locked';
+                    DO SLEEP(600); INSERT INTO shop.batch VALUES (1)";
+            let mut job = hosts.servers[0].order_client().command(batch).stdout(Stdio::piped()).spawn()?;
+            BufReader::new(job.stdout.take().context("no output")?).lines().next().context("no lock")??;
+
+            hosts.isolate(0)?;
+            hosts.wait_for_writer(Some(0))?;
+            let has_ended = job.try_wait()?.is_some();
+            job.kill().and_then(|()| job.wait())?;
+            ensure!(has_ended, "the batch job still has its session on the old primary");
+            ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "1", "ending the session was enough");
+            Ok(())
+        })
+    }
+
     mod release {
         use super::*;
-
-        #[test]
-        fn isolated_mysql_primary_ends_a_batch_job() -> Result<()> {
-            with_hosts(Flavor::MySql("8.4"), HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
-                let batch = "CREATE TABLE shop.batch (id INT); LOCK TABLES shop.batch WRITE; SELECT 'locked';
-                    DO SLEEP(600); INSERT INTO shop.batch VALUES (1)";
-                let mut job = hosts.servers[0].order_client().command(batch).stdout(Stdio::piped()).spawn()?;
-                BufReader::new(job.stdout.take().context("no output")?).lines().next().context("no lock")??;
-
-                hosts.isolate(0)?;
-                hosts.wait_for_writer(Some(0))?;
-                let has_ended = job.try_wait()?.is_some();
-                job.kill().and_then(|()| job.wait())?;
-                ensure!(has_ended, "the batch job still has its session on the old primary");
-                ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "1", "ending the session was enough");
-                Ok(())
-            })
-        }
 
         #[test]
         fn hung_primary_is_killed_under_a_lease() -> Result<()> {
