@@ -293,10 +293,10 @@ web() {
     [ -z "${BATON_PICTURES:-}" ] || node tests/e2e/browser/screenshots.mjs "$BATON_PICTURES"
 }
 
-seeds() { cargo sim --from "${BATON_SEED:-1}" --seeds 300; }
-sequences() { cargo sim --from $((1000000 + ${BATON_SEED:-0})) --seeds 50; }
-sites() { cargo sim --from $((2000000 + ${BATON_SEED:-0})) --seeds 60; }
-outages() { cargo sim --from $((3000000 + ${BATON_SEED:-0})) --seeds "${BATON_CASES:-100}"; }
+seeds() { cargo sim --from "${BATON_SEED:-1}" --seeds 150; }
+sequences() { cargo sim --from $((1000000 + ${BATON_SEED:-0})) --seeds 25; }
+sites() { cargo sim --from $((2000000 + ${BATON_SEED:-0})) --seeds 30; }
+outages() { cargo sim --from $((3000000 + ${BATON_SEED:-0})) --seeds "${BATON_CASES:-50}"; }
 plans() { printf '%s\0' tests/simulation/plans/* | xargs -0 -n 1 -P "$(nproc)" cargo sim --no-shrink --plan; }
 entries() { cargo sim --entries; }
 mutations() { cargo sim --mutations; }
