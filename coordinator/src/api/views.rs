@@ -344,8 +344,9 @@ pub(crate) mod tests {
         let (applied, proposer, handle) = (Rc::new(Cell::new(0)), api.proposer.clone(), runtime.handle().clone());
         let count = applied.clone();
         set_hook(move || {
-            let judged = LogCommand::RecordJudgement { group: "shop".parse().expect("a name"), what: String::new() };
-            let answer = handle.block_on(proposer.propose(proposer.local_actor(), "", None, judged));
+            // A command with a text would be masked in a blocking job, which calls this hook again.
+            let command = LogCommand::RaiseLevel { level: baton_engine::level::FeatureLevel::SUPPORTED };
+            let answer = handle.block_on(proposer.propose_own("", command));
             answer.expect("the state is not locked");
             count.set(count.get() + 1);
         });
