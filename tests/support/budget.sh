@@ -1,8 +1,9 @@
 # Limits how many installations (real coordinators and agents) the suites start. Only ever lower these numbers.
+# Those that earlier releases recorded are not counted, because each release adds one.
 
-run_budget=50
+run_budget=49
 # The other parts of the release suite.
-release_budget=95
+release_budget=71
 
 # Fails if the files after $2 list more installations than $2. $1 names the tests.
 check_budget() {

@@ -295,7 +295,7 @@ web() {
 
 seeds() { cargo sim --from "${BATON_SEED:-1}" --seeds 150; }
 sequences() { cargo sim --from $((1000000 + ${BATON_SEED:-0})) --seeds 25; }
-sites() { cargo sim --from $((2000000 + ${BATON_SEED:-0})) --seeds 30; }
+sites() { cargo sim --from $((2000000 + ${BATON_SEED:-0})) --seeds 60; }
 outages() { cargo sim --from $((3000000 + ${BATON_SEED:-0})) --seeds "${BATON_CASES:-50}"; }
 plans() { printf '%s\0' tests/simulation/plans/* | xargs -0 -n 1 -P "$(nproc)" cargo sim --no-shrink --plan; }
 entries() { cargo sim --entries; }
