@@ -258,7 +258,7 @@ properties() {
     java --list-modules 2>/dev/null | grep -q '^jdk.compiler' || {
         install_for_this default-jdk-headless 'Java, and its compiler' || return
     }
-    run_tests 'test(/::properties::tests::java::/)' --run-ignored all
+    run_tests 'test(/^properties::tests::java::/)' --run-ignored all
 }
 
 # Extract promtool from the package, because installing it would start a server.
